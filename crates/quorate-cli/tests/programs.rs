@@ -39,6 +39,9 @@ mod ctl;
 #[path = "programs/ctl_limits.rs"]
 mod ctl_limits;
 #[cfg(test)]
+#[path = "programs/damaged_log.rs"]
+mod damaged_log;
+#[cfg(test)]
 #[path = "programs/demo.rs"]
 mod demo;
 #[cfg(test)]

@@ -11,7 +11,7 @@ pub use engine::{EngineConfig, INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE, RedbEng
 /// The file system. Releases exposed it under this path.
 pub use quorate_vfs as vfs;
 pub use quorate_vfs::forward_vfs;
-pub use wal::{Wal, WalConfig, WalStats};
+pub use wal::{Wal, WalConfig, WalStats, salvage_entries};
 
 /// Whether this build has the feature `redb`, without which no [`RedbEngine`] opens.
 pub const HAS_REDB: bool = cfg!(feature = "redb");

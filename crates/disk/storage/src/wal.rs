@@ -42,6 +42,7 @@ mod reading;
 mod record;
 mod recover;
 mod rewrite;
+mod salvage;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ pub use self::config::{
 };
 #[doc(hidden)]
 pub use self::fuzz::{decode_records, decode_segment, forged_headers};
+pub use self::salvage::salvage_entries;
 use self::{
     batch::{FRAME_BYTES, records_bytes, rewrites_bytes},
     format::{BatchWriter, DATA_START, Expected, SegmentHeader},

@@ -9,6 +9,7 @@ mod model;
 mod power_cuts;
 mod reopening;
 mod room;
+mod salvage;
 
 use bytes::Bytes;
 use quorate_node::MemoryLogStore;

@@ -2,7 +2,8 @@
 //!
 //! All of that log counts, as when a new cluster is forced: a member that was killed can't tell how
 //! much of it was acknowledged. It is applied to a copy, since the member's cluster may still
-//! discard those entries.
+//! discard those entries. If the log is damaged, the state is [salvaged](StoppedMember::salvage)
+//! with the entries that can still be read.
 
 use std::{
     collections::BTreeSet,
@@ -14,9 +15,9 @@ use std::{
 use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
 use quorate_etcd_kv::{Committed, Reader, Rewritten, Store, TABLES, sites::SiteRules};
 use quorate_host::{Bootstrap, SYSTEM_GROUP, log_unopened, owner};
-use quorate_node::{Envelope, GroupLog, LogStore};
+use quorate_node::{Entry, Envelope, GroupLog, LogStore};
 use quorate_raft::{EntryId, EntryKind, EntryMeta, EntryRange, Index, Membership, Term};
-use quorate_storage::{EngineConfig, StateDir, Wal, WalConfig};
+use quorate_storage::{EngineConfig, StateDir, Wal, WalConfig, salvage_entries};
 use quorate_vfs::{Open, OverlayVfs, Vfs};
 
 use crate::backup::{
@@ -30,12 +31,30 @@ pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
 /// A data directory that is open as its server would open it, and locked.
 #[derive(Debug)]
 pub struct StoppedMember {
-    log: Wal,
+    log: Log,
     store: Store,
     last: EntryId,
     /// The voters after `last`.
     membership: Option<Membership>,
     site_rules: Option<&'static SiteRules>,
+}
+
+/// The source of the entries beyond the state.
+#[derive(Debug)]
+enum Log {
+    Intact(Box<Wal>),
+    /// The entries that are not read yet.
+    Salvaged(Vec<Entry>),
+}
+
+impl Log {
+    /// The first entries of `range`, which must follow those of the previous call.
+    fn read(&mut self, range: EntryRange) -> Result<Vec<Entry>> {
+        match self {
+            Self::Intact(log) => Ok(log.read(SYSTEM_GROUP, range, COPIED_BYTES_MAX as u64)?),
+            Self::Salvaged(entries) => Ok(std::mem::take(entries)),
+        }
+    }
 }
 
 impl StoppedMember {
@@ -53,24 +72,11 @@ impl StoppedMember {
     /// # Errors
     /// It holds no member, holds a witness, is in use, or is damaged.
     pub fn open(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
-        let shown = data_dir.display();
-        if Bootstrap::is_unfinished(&**vfs, data_dir)? {
-            return Err(Error::RestoreUnfinished(data_dir.to_owned()));
-        }
-        let me = owner(vfs, data_dir)?.ok_or_else(|| Error::NoMember(data_dir.to_owned()))?;
-        if me.is_witness() {
-            return Err(Error::Witness(data_dir.to_owned()));
-        }
-        // Opening would create missing files, which would hide their loss from a server.
-        for part in ["state/state", "wal/marks"] {
-            vfs.open(&data_dir.join(part), Open::Read).during(|| format!("open {shown}/{part}"))?;
-        }
+        check_member(vfs, data_dir, &["state/state", "wal/marks"])?;
         let (mut log, mut logs) =
             Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default())
                 .map_err(|error| log_unopened(error, data_dir))?;
-        let dir =
-            StateDir::lock(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
-        let store = Store::open(crate::state::open(&dir, &quorate_lsm::LsmResources::default())?)?;
+        let (dir, store) = open_state(vfs, data_dir)?;
         let installed = dir.installed_snapshot(&**store.reader().view())?;
         let entries = logs.remove(&SYSTEM_GROUP).unwrap_or_default();
         let applied = store.applied();
@@ -80,6 +86,7 @@ impl StoppedMember {
             let initial = || quorate_host::RecoveredIdentity::find(vfs, data_dir);
             let membership = last_membership(&mut log, &entries)?
                 .or_else(|| Some(initial()?.identity.membership()));
+            let log = Log::Intact(log.into());
             return Ok(Self { log, store, last: entries.last(), membership, site_rules: None });
         }
         // A crash came before the log recorded an installed snapshot.
@@ -89,12 +96,36 @@ impl StoppedMember {
             return Err(Error::StateAndLogDiffer(data_dir.to_owned()));
         }
         Ok(Self {
-            log,
+            log: Log::Intact(log.into()),
             store,
             last: EntryId { term: Term(applied.term), index },
             membership: None,
             site_rules: None,
         })
+    }
+
+    /// Opens the state in `data_dir` without changing it, whatever has become of the log. The
+    /// member may have acknowledged more entries than its [last](Self::last) readable one.
+    ///
+    /// # Errors
+    /// It holds no member, holds a witness, is in use, or its state is damaged.
+    pub fn salvage(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        let vfs = &(Arc::new(OverlayVfs::new(Arc::clone(vfs))) as _);
+        check_member(vfs, data_dir, &["state/state"])?;
+        let (_, store) = open_state(vfs, data_dir)?;
+        let applied = store.applied();
+        let applied = EntryId { term: Term(applied.term), index: Index(applied.index) };
+        let entries = salvage_entries(&**vfs, &data_dir.join("wal"), SYSTEM_GROUP, applied);
+        let last = EntryId {
+            term: entries.last().map_or(applied.term, |entry| entry.meta.term),
+            index: Index(applied.index.0 + entries.len() as u64),
+        };
+        Ok(Self { log: Log::Salvaged(entries), store, last, membership: None, site_rules: None })
+    }
+
+    /// Whether it was [salvaged](Self::salvage).
+    pub fn is_salvaged(&self) -> bool {
+        matches!(self.log, Log::Salvaged(_))
     }
 
     /// Returns the member with the rules that replay the log of a parent or a site.
@@ -170,8 +201,7 @@ impl StoppedMember {
         let mut tell = Stage::Replay.begin(last.0 - before, meter);
         while store.applied().index < last.0 {
             let first = Index(store.applied().index).next();
-            let entries =
-                log.read(SYSTEM_GROUP, EntryRange { first, last }, COPIED_BYTES_MAX as u64)?;
+            let entries = log.read(EntryRange { first, last })?;
             let mut run = Vec::new();
             for (index, entry) in (first.0..).zip(&entries) {
                 let open = || {
@@ -186,6 +216,29 @@ impl StoppedMember {
         }
         Ok(store)
     }
+}
+
+/// Checks that `data_dir` is that of a whole member with keys, and has the files `parts`.
+fn check_member(vfs: &Arc<dyn Vfs>, data_dir: &Path, parts: &[&str]) -> Result<()> {
+    let shown = data_dir.display();
+    if Bootstrap::is_unfinished(&**vfs, data_dir)? {
+        return Err(Error::RestoreUnfinished(data_dir.to_owned()));
+    }
+    let me = owner(vfs, data_dir)?.ok_or_else(|| Error::NoMember(data_dir.to_owned()))?;
+    if me.is_witness() {
+        return Err(Error::Witness(data_dir.to_owned()));
+    }
+    // Opening would create missing files, which would hide their loss from a server.
+    for part in parts {
+        vfs.open(&data_dir.join(part), Open::Read).during(|| format!("open {shown}/{part}"))?;
+    }
+    Ok(())
+}
+
+fn open_state(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<(StateDir, Store)> {
+    let dir = StateDir::lock(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
+    let store = Store::open(crate::state::open(&dir, &quorate_lsm::LsmResources::default())?)?;
+    Ok((dir, store))
 }
 
 fn last_membership(log: &mut Wal, entries: &GroupLog<EntryMeta>) -> Result<Option<Membership>> {

@@ -18,6 +18,11 @@ pub fn open(data_dir: &Path) -> Result<StoppedBftMember> {
     files::measure("read log", log_bytes, open)
 }
 
+/// Opens the last certified state of a stopped member whose log cannot be used.
+pub fn salvage(data_dir: &Path) -> Result<StoppedBftMember> {
+    StoppedBftMember::salvage(disk(), data_dir)
+}
+
 /// Makes `data_dir` an initial member's directory, with the data that `load` puts into an empty
 /// engine. Returns its revision.
 pub(crate) fn restore(data_dir: &Path, bump_revisions: u64, load: LoadStore<'_>) -> Result<i64> {

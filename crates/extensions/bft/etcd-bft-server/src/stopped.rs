@@ -45,16 +45,32 @@ impl StoppedBftMember {
     /// # Errors
     /// The member never started, is running, or is damaged.
     pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        Self::read(vfs, data_dir, true)
+    }
+
+    /// Opens only its state at the last certified checkpoint, whatever has become of its log.
+    ///
+    /// # Errors
+    /// As [`Self::open`], except for those of the log.
+    pub fn salvage(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        Self::read(vfs, data_dir, false)
+    }
+
+    fn read(vfs: Arc<dyn Vfs>, data_dir: &Path, replays_log: bool) -> Result<Self> {
         let vfs = Arc::new(OverlayVfs::new(vfs)) as Arc<dyn Vfs>;
         let shown = data_dir.display();
         let directory = BftDirectory::open(Arc::clone(&vfs), data_dir)?;
         let origin = BftOrigin::read(&directory)?
             .with_context(|| format!("the member in {shown} has never been part of a cluster"))?;
-        // Opening would create a missing log, which would hide the loss of its blocks.
-        let wal = directory.path.join("wal");
-        vfs.open(&wal.join("marks"), Open::Read)
-            .with_context(|| format!("open the log in {}", wal.display()))?;
-        let records = RecordLog::open(vfs, &wal, WalConfig::default())?.records()?;
+        let records = if replays_log {
+            // Opening would create a missing log, which would hide the loss of its blocks.
+            let wal = directory.path.join("wal");
+            vfs.open(&wal.join("marks"), Open::Read)
+                .with_context(|| format!("open the log in {}", wal.display()))?;
+            RecordLog::open(vfs, &wal, WalConfig::default())?.records()?
+        } else {
+            Vec::new()
+        };
         let certified = directory.certified()?;
         let mut effects = Vec::new();
         let config = bft::Config::new(origin.member_id(), origin.genesis.clone());

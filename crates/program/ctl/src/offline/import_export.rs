@@ -288,7 +288,15 @@ pub(super) fn export(
     let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         (etcd.load(engine)?, etcd.member.provenance())
     } else {
-        let member = super::open_stopped(&data_dir)?;
+        let member = super::open_stopped(&data_dir).map_err(|error| {
+            if super::salvage_stopped(&data_dir).is_err() {
+                return error;
+            }
+            error.context(
+                "the log cannot be used: to save the state with the entries that are left, run \
+                 `quorate backup save DIR --data-dir DATA-DIR --allow-incomplete`",
+            )
+        })?;
         (stages::follow(|meter| member.newest(engine, meter))?, Provenance::default())
     };
     let provenance =

@@ -218,6 +218,11 @@ pub fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
     open_by(StoppedMember::open_read_only, data_dir)
 }
 
+/// Opens the state of a stopped member whose log is damaged, without changing its directory.
+pub fn salvage_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
+    open_by(StoppedMember::salvage, data_dir)
+}
+
 /// Opens a stopped member, which reads all of its log.
 fn open_by(
     open: fn(&Arc<dyn Vfs>, &Path) -> Result<StoppedMember, quorate_etcd_disk::backup::Error>,

@@ -119,7 +119,11 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
                 if error.is::<replace::Interrupted>() {
                     return Ok(());
                 }
-                return Err(damage.context(format!("this member can't be replaced: {error:#}")));
+                return Err(damage.context(format!(
+                    "this member can't be replaced: {error:#}. If no other member has its data, \
+                     save what is left with `quorate backup save DIR --data-dir DATA-DIR \
+                     --allow-incomplete`"
+                )));
             }
             // The old member's damage does not affect the new one.
             Server::begin(

@@ -63,6 +63,10 @@ fn survivors_give_a_backup_that_bootstraps_a_cluster_whose_members_can_change() 
 
     assert!(site.run("export --data-dir=old-a a.db").unwrap().starts_with("Exported height"));
     site.run("backup save saved --data-dir=old-b,old-c").unwrap();
+    fs::remove_dir_all(home.path().join("old-d/bft/wal")).unwrap();
+    let refusal = site.run("backup save state --data-dir=old-d").unwrap_err();
+    assert!(refusal.contains("those of the last checkpoint"), "{refusal}");
+    site.run("backup save state --data-dir=old-d --allow-incomplete").unwrap();
     for name in &NAMES[..4] {
         site.run(&format!("backup restore saved --consensus=bft --data-dir=new-{name}")).unwrap();
     }

@@ -12,7 +12,7 @@ use quorate_bft_ctl::directory;
 use quorate_cli_common::datadir::{
     JOINED_STORE_DIR, PENDING_REGIONS, STORE_DIR, etcd_dir::EtcdDir, member_dir,
 };
-use quorate_ctl::offline::{disk, open_stopped};
+use quorate_ctl::offline::{disk, open_stopped, salvage_stopped};
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{self, StoppedMember};
 use quorate_host::{DataDirError, RecoveredIdentity};
@@ -22,10 +22,12 @@ use quorate_tikv_store::StoppedStore;
 /// The contents of the given directories.
 #[derive(Debug, Default)]
 pub(super) struct StoppedCluster {
-    /// The members that could be opened, with their ids. The newest log comes last.
+    /// The members that could be opened or salvaged, with their ids. The newest log comes last.
     pub(super) members: Vec<(PathBuf, u64, StoppedMember)>,
     /// The members of `--consensus bft` that could be opened.
     pub(super) bft_members: Vec<StoppedBftMember>,
+    /// Those of them whose log cannot be used, with only their certified state.
+    pub(super) bft_states: Vec<StoppedBftMember>,
     /// Region backups that restored members have not loaded yet.
     pub(super) pending_regions: Vec<PathBuf>,
     pub(super) stores: Vec<(PathBuf, StoppedStore)>,
@@ -84,7 +86,8 @@ impl StoppedCluster {
             }
         }
         ensure!(
-            cluster.bft_members.is_empty() || (cluster.members.is_empty() && !cluster.has_stores),
+            (cluster.bft_members.is_empty() && cluster.bft_states.is_empty())
+                || (cluster.members.is_empty() && !cluster.has_stores),
             "only some of the directories are of --consensus bft: give the directories of one cluster"
         );
         cluster
@@ -105,8 +108,13 @@ impl StoppedCluster {
                 return Ok(());
             }
             Err(error) => {
-                self.member_problems.push(damage(dir, &error)?);
-                return Ok(());
+                let problem = damage(dir, &error)?;
+                let Ok(salvaged) = salvage_stopped(dir) else {
+                    self.member_problems.push(problem);
+                    return Ok(());
+                };
+                self.member_problems.push(unusable_log(dir, &error));
+                salvaged
             }
         };
         let found = RecoveredIdentity::find(&disk(), &member_dir::locate(dir)?);
@@ -127,7 +135,16 @@ impl StoppedCluster {
                 self.require_same("cluster id", member.cluster_id(), dir)?;
                 self.bft_members.push(member);
             }
-            Err(error) => self.member_problems.push(damage(dir, &error)?),
+            Err(error) => {
+                let problem = damage(dir, &error)?;
+                let Ok(state) = directory::salvage(dir) else {
+                    self.member_problems.push(problem);
+                    return Ok(());
+                };
+                self.require_same("cluster id", state.cluster_id(), dir)?;
+                self.member_problems.push(unusable_log(dir, &error));
+                self.bft_states.push(state);
+            }
         }
         Ok(())
     }
@@ -162,6 +179,10 @@ impl StoppedCluster {
         );
         Ok(())
     }
+}
+
+fn unusable_log(dir: &Path, error: &anyhow::Error) -> String {
+    format!("the log in {} cannot be used: {error:#}", dir.display())
 }
 
 /// Describes why a damaged directory is skipped. Fails if the cause is a lock or a permission.

@@ -17,6 +17,7 @@ use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{MemberLocation, Provenance, StoppedMember};
 use quorate_host::wall_clock_ms;
+use quorate_sorted::SharedSort;
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
 use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
 use quorate_tikv_store::StoppedStore;
@@ -62,7 +63,7 @@ impl StoppedSave<'_> {
 /// Sets the position and the timeline in `facts` to those of etcd's keys, if they are saved.
 fn write(
     args: &StoppedSave<'_>,
-    cluster: StoppedCluster,
+    mut cluster: StoppedCluster,
     dir: &Path,
     facts: &mut FullCopy,
 ) -> Result<WholeBackup> {
@@ -72,6 +73,11 @@ fn write(
     let pending = cluster.pending_regions.iter().map(|path| path.display());
     draft.manifest.gaps.extend(pending.map(|it| format!("the regions in {it} are not loaded yet")));
     let is_damaged = !cluster.member_problems.is_empty();
+    if cluster.bft_members.is_empty() && !cluster.bft_states.is_empty() {
+        cluster.bft_members = std::mem::take(&mut cluster.bft_states);
+        let gap = "etcd's keys are those of the last checkpoint, and may lack later writes";
+        draft.manifest.gaps.push(gap.to_owned());
+    }
     if let Some(newest) = StoppedBftMember::newest(&cluster.bft_members) {
         let BackupManifest { gaps, warnings, .. } = &mut draft.manifest;
         if let lacking @ 1.. = newest.lacking(&cluster.bft_members) {
@@ -140,10 +146,16 @@ fn write_keys(
 ) -> Option<bool> {
     let path = draft.path_of(BackupPart::Keys);
     let manifest = &mut draft.manifest;
-    let newest = members.last().map(|(.., member)| member.last());
-    let given: BTreeSet<_> = members.iter().map(|(_, id, _)| *id).collect();
+    let intact = || members.iter().filter(|(.., member)| !member.is_salvaged());
+    let newest = intact().next_back().map(|(.., member)| member.last());
+    let given: BTreeSet<_> = intact().map(|(_, id, _)| *id).collect();
+    // The intact members of a majority have every acknowledged write, so they are tried first.
+    if intact().next_back().is_some_and(|(.., member)| member.absent_majority(&given).is_empty()) {
+        members.shared_sort_by_key(|(.., member)| !member.is_salvaged());
+    }
     while let Some((dir, _, member)) = members.pop() {
         let absent = member.absent_majority(&given);
+        let is_salvaged = member.is_salvaged();
         let is_newest = Some(member.last()) == newest;
         let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
             let store = stages::follow(|meter| member.newest(engine, meter))?;
@@ -165,7 +177,14 @@ fn write_keys(
                 continue;
             }
         };
-        if !is_newest {
+        if is_salvaged {
+            manifest.gaps.push(format!(
+                "etcd's keys are from {}, whose log is damaged: they have revision {}, and may \
+                 lack later writes",
+                dir.display(),
+                facts.revision
+            ));
+        } else if !is_newest {
             manifest.gaps.push(format!(
                 "etcd's keys are from {}, whose log is not the newest",
                 dir.display()
