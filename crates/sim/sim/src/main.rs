@@ -48,7 +48,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "run",
-        about: "Run seeds: --world core|full|operations --seeds N --first-seed N --also FILE --hashes FILE --atlas off --adviser absurd | --seed S --chart FILE.html | --script FILE",
+        about: "Run seeds: --world core|full|operations|lasting --seeds N --first-seed N --also FILE --hashes FILE --atlas off --adviser absurd | --seed S --chart FILE.html | --script FILE",
         run: commands::run::run,
     },
     Command {

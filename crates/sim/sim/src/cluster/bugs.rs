@@ -9,7 +9,7 @@ use quorate_etcd_server::ServerConfig;
 use quorate_host::Bug as HostBug;
 use quorate_vfs::MemoryVfs;
 
-use super::{focus::Focus, plan::InjectedFault};
+use super::{focus::Focus, lasting::Illness, plan::InjectedFault};
 
 /// The first number of a bug that only a world of whole servers can show.
 pub(crate) const FIRST: u16 = 200;
@@ -84,6 +84,17 @@ pub(super) fn focus(mutant: u16) -> Option<Focus> {
         301 | 304 => Some(Focus::MembershipRestarts),
         302 => Some(Focus::LateAnswers),
         303 => Some(Focus::MovingBase),
+        _ => None,
+    }
+}
+
+/// The lasting faults that a bug needs.
+pub(super) fn illnesses(mutant: u16) -> Option<&'static [Illness]> {
+    match mutant {
+        320 => Some(&[Illness::FullDisk]),
+        321 => Some(&[Illness::CopyOfOtherMembers, Illness::CopyBeforeVote, Illness::OldCopy]),
+        322 => Some(&[Illness::BadBlocks]),
+        323 => Some(&[Illness::ThinLink]),
         _ => None,
     }
 }

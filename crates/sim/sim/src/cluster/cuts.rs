@@ -13,8 +13,10 @@ pub const HEAD: &str = "quorate-sim full 1";
 
 /// The settings that can be simplified, with their simplest values. They are tried in this order,
 /// and the first value that still fails is kept.
-pub(super) const SIMPLER: [(&str, u64); 36] = [
+pub(super) const SIMPLER: [(&str, u64); 38] = [
     ("operates", 0),
+    ("illnesses", 0),
+    ("illnesses", 1),
     ("seconds", 2),
     ("seconds", 5),
     ("seconds", 10),
@@ -63,6 +65,8 @@ impl Plan {
             "focus" => self.focus = self.focus.filter(|_| value > 0),
             "operates" => self.operates = value > 0,
             "injects-faults" => self.injects_faults = value > 0,
+            "lasting" => self.add_lasting_faults(),
+            "illnesses" => self.illnesses.truncate(count),
             "joins" => self.joins = count,
             "witness" => self.has_witness = value > 0,
             "clients" => self.load.clients = count,
@@ -122,6 +126,12 @@ impl Cuts {
     /// A plan that has only the operator's acts.
     pub(super) fn operations(seed: u64, options: &Options) -> Self {
         let set = vec![("operates".to_owned(), 1), ("injects-faults".to_owned(), 0)];
+        Self { set, ..Self::none(seed, options) }
+    }
+
+    /// A plan that has the phase of lasting faults, and not the operator's acts.
+    pub(super) fn lasting(seed: u64, options: &Options) -> Self {
+        let set = vec![("operates".to_owned(), 0), ("lasting".to_owned(), 1)];
         Self { set, ..Self::none(seed, options) }
     }
 

@@ -247,7 +247,7 @@ impl World {
         self.cut(until, |from, to| from == member || to == member);
     }
 
-    fn cut(&mut self, until: u64, cuts: impl Fn(usize, usize) -> bool) {
+    pub(super) fn cut(&mut self, until: u64, cuts: impl Fn(usize, usize) -> bool) {
         for from in 0..self.members.len() {
             for to in (0..self.members.len()).filter(|to| *to != from) {
                 if cuts(from, to) {

@@ -92,6 +92,21 @@ impl Checker {
         Told { durable: seen.durable, term: seen.term, vote: seen.vote }
     }
 
+    /// Forgets what a member has reported, since a new member has taken its place.
+    pub(super) fn forget(&mut self, member: usize) {
+        if let Some(seen) = self.seen.get_mut(member) {
+            *seen = Seen::default();
+        }
+    }
+
+    /// Records how much of a member's log is durable, without checking the member.
+    pub(super) fn note_durable(&mut self, member: &Member) {
+        let view = member.running.as_ref().and_then(|running| running.raft.view(SYSTEM_GROUP));
+        if let (Some(seen), Some(view)) = (self.seen.get_mut(member.number), view) {
+            seen.durable = seen.durable.max(view.durable.0);
+        }
+    }
+
     /// Checks a member after a step. An `excused` member has an injected disk fault, and may be
     /// unreadable.
     ///

@@ -18,7 +18,7 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_proto::etcdserverpb::Member as Listed;
 use quorate_etcd_server::{
-    ApplyLoop, Handle, LeaderTasks, LogLoop, RaftLoop, ServerConfig, Started,
+    ApplyLoop, DiskSettings, Handle, LeaderTasks, LogLoop, RaftLoop, ServerConfig, Started,
 };
 use quorate_host::Identity;
 use quorate_node::GroupConfig;
@@ -29,6 +29,7 @@ use super::{
     bugs,
     conservation::Views,
     groups::{self, Further},
+    lasting::RESERVE_BYTES,
     operator::NOBODY,
     plan::Plan,
     ports::{Backlog, Chances, Outbox, OwnBacklog, WALL_ZERO_MS},
@@ -42,6 +43,11 @@ use crate::rng::{Rng, mix};
 const FLIGHT_BYTES: usize = 256 << 10;
 /// Small enough that writes, snapshots and crashes fall between the steps of a defragmentation.
 const DEFRAGMENT_STEP_BYTES: usize = 500;
+
+/// The interval in which a member that runs the assembly's tasks scrubs its state.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(5);
+/// Every member's data directory.
+pub(super) const DATA_DIR: &str = "data";
 
 /// The configuration of additional groups, and the ledger that records their states.
 pub(super) type FurtherPlan = (GroupConfig, Ledger);
@@ -58,11 +64,15 @@ pub(super) struct Member {
     pub(super) id: NodeId,
     identity: Identity,
     config: ServerConfig,
+    /// Whether its processes run the assembly's tasks, which watch the disk and scrub the state.
+    is_assembled: bool,
     /// The identity with which its clients call.
     caller: Option<Caller>,
     pub(super) disk: MemoryVfs,
     clock: MemberClock,
     pub(super) running: Option<Running>,
+    /// Whether clients cannot reach it.
+    pub(super) is_hidden: bool,
     /// The number of starts so far.
     pub(super) boots: u64,
     /// The source of its processes' random seeds.
@@ -119,6 +129,8 @@ pub(super) struct Running {
     pub(super) planned: [Option<u64>; 4],
     /// The state machine is stalled until this time.
     busy_until: u64,
+    /// The assembly and its tasks, if they run.
+    assembly: Option<(quorate_assembly::Member, SteppedTasks)>,
     /// The last field, so that it is dropped last.
     pub(super) backlog: OwnBacklog,
 }
@@ -140,6 +152,17 @@ impl Running {
     /// The apply side of the key space.
     pub(super) fn apply(&self) -> MutexGuard<'_, ApplyLoop> {
         self.apply.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives the assembly's tasks a turn.
+    ///
+    /// # Errors
+    /// The error for which the process must end.
+    pub(super) fn step_assembly(&mut self) -> anyhow::Result<()> {
+        if let Some((_, tasks)) = &mut self.assembly {
+            tasks.step();
+        }
+        self.outbox.take_failure().map_or(Ok(()), Err)
     }
 
     /// Stalls the state machine until `until`.
@@ -202,7 +225,7 @@ impl Member {
             let mut rng = Rng::fork(plan.seed, 0x3e3b ^ mix(number as u64));
             let mut config = ServerConfig {
                 name: format!("m{number}"),
-                data_dir: "data".into(),
+                data_dir: DATA_DIR.into(),
                 initial_cluster: cluster.clone(),
                 quota_backend_bytes: plan.quota_bytes,
                 snapshot_count: plan.snapshot_count,
@@ -224,6 +247,10 @@ impl Member {
                 election_timeout: Duration::from_nanos(plan.election_ns),
                 ..ServerConfig::default()
             };
+            if plan.has_lasting_faults() {
+                config.disk.reserve_bytes = Some(RESERVE_BYTES);
+                config.engine.scrub_interval = SCRUB_INTERVAL;
+            }
             bugs::switch_on(&mut config, plan.mutant);
             let first = ServerConfig { name: "m0".into(), ..config.clone() };
             let is_first = number < plan.members;
@@ -237,10 +264,12 @@ impl Member {
                 id: identity.me,
                 identity,
                 config,
+                is_assembled: plan.has_lasting_faults(),
                 disk: bugs::disk(plan.mutant, rng.draw()),
                 clock: MemberClock { shown: Arc::default(), drift_ppm },
                 running: None,
                 caller: plan.authenticates().then(|| Caller::certified(ROOT)),
+                is_hidden: false,
                 boots: 0,
                 rng,
                 turn_ppm: plan.turn_ppm,
@@ -271,9 +300,14 @@ impl Member {
         };
         let cluster = list.iter().map(|one| (name(one), one.peer_ur_ls.clone())).collect();
         self.config.initial_cluster = cluster;
-        self.identity = quorate_etcd_server::join(&self.config, &[told])?;
-        self.id = self.identity.me;
+        self.assume(quorate_etcd_server::join(&self.config, &[told])?);
         Ok(())
+    }
+
+    /// Takes the identity that the cluster has given it.
+    pub(super) fn assume(&mut self, identity: Identity) {
+        self.id = identity.me;
+        self.identity = identity;
     }
 
     /// Sets this member's clock from the world's time.
@@ -290,7 +324,13 @@ impl Member {
     ///
     /// # Errors
     /// The server cannot start from its disk.
-    pub(super) fn start(&mut self, now: u64, further: &FurtherPlan) -> anyhow::Result<()> {
+    pub(super) fn start(
+        &mut self,
+        now: u64,
+        further: &FurtherPlan,
+        known_damage: Option<String>,
+    ) -> anyhow::Result<()> {
+        self.config.known_damage = known_damage;
         self.running = None;
         let running = self.start_on(&self.disk.clone(), now, further)?;
         self.running = Some(running);
@@ -316,10 +356,12 @@ impl Member {
         let turns = Arc::new(Chances::new(Rng::new(rng.draw()), self.turn_ppm));
         // The tasks of optional features do not run here, but in `operations`.
         let clock = Arc::clone(&self.clock.shown);
-        let runtime = SteppedTasks::default().runtime(clock, WALL_ZERO_MS, rng.draw());
+        let stepped = SteppedTasks::default();
+        let runtime = stepped.runtime(clock, WALL_ZERO_MS, rng.draw());
         let ports = outbox.ports(runtime, disk, &MemoryNetwork::default());
+        let extensions = if self.is_assembled { Vec::new() } else { network::extensions() };
         let process =
-            Process::start(&self.config, Arc::clone(&metrics), ports, network::extensions())?;
+            Process::start(&self.fresh_config(), Arc::clone(&metrics), ports, extensions)?;
         let (started, groups) = process.open_member(
             self.identity.clone(),
             Arc::clone(&outbox) as _,
@@ -332,6 +374,9 @@ impl Member {
             Front::new(handle.clone(), process.settings(&Attachments::default()), metrics)
                 .for_caller(self.caller.clone()),
         );
+        let rebuild = Arc::new(|| Err("a simulated member is not rebuilt".to_owned()));
+        let assemble = || quorate_assembly::Member::start(process, &handle, rebuild);
+        let assembly = self.is_assembled.then(assemble).transpose()?.map(|it| (it, stepped));
         let planned = [None; 4];
         let busy_until = 0;
         let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);
@@ -354,13 +399,23 @@ impl Member {
             views,
             planned,
             busy_until,
+            assembly,
             backlog: OwnBacklog(backlog),
         })
     }
 
+    /// The settings for a new process, without the measurements and monitors of the last one.
+    fn fresh_config(&self) -> ServerConfig {
+        let mut config = self.config.clone();
+        config.disk =
+            DiskSettings { reserve_bytes: config.disk.reserve_bytes, ..DiskSettings::default() };
+        config.engine.keys = ServerConfig::default().engine.keys;
+        config
+    }
+
     /// The process, if it serves clients. A witness does not, so its clients move on.
     pub(super) fn served(&self) -> Option<&Running> {
-        self.running.as_ref().filter(|_| !self.id.is_witness())
+        self.running.as_ref().filter(|_| !self.id.is_witness() && !self.is_hidden)
     }
 
     /// The newest state that this member has applied, if it runs.

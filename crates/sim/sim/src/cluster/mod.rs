@@ -11,7 +11,8 @@
 //! all faults are healed, and the cluster must converge: every client is answered, every member has
 //! applied everything, and all states are equal. The members' flight recordings are replayed and
 //! must agree. Finally `quorate-check`, which shares none of our code, checks the clients'
-//! histories.
+//! histories. In a share of the seeds, a phase of lasting faults and a second convergence come
+//! before those checks.
 //!
 //! | File | What |
 //! |---|---|
@@ -22,6 +23,7 @@
 //! | `network`, `frames` | the simulated network |
 //! | `adviser` | absurd values for every knob |
 //! | `faults` | fault injection |
+//! | `lasting` | the phase in which a minority stays ill |
 //! | `clients`, `session`, `workloads`, `watcher`, `slow_reader`, `call` | clients |
 //! | `shrink`, `cuts` | shrinking a failing run, and the result as text |
 //! | `handshakes` | peer admission; members whose disk is lost |
@@ -49,6 +51,7 @@ mod groups;
 mod handshakes;
 mod history;
 mod judge;
+mod lasting;
 mod member;
 mod migration;
 mod network;
@@ -72,7 +75,7 @@ mod workloads;
 mod world;
 
 pub use cuts::HEAD;
-pub use shrink::{script_operations, shrink_seed, tell};
+pub use shrink::{script_operations, shrink_lasting, shrink_seed, tell};
 
 use chronicle::Chronicle;
 use judge::Look;
@@ -131,6 +134,22 @@ pub fn chart_operations(seed: u64, options: &Options, _: Option<Window>) -> (Out
     chart(Plan { operates: true, injects_faults: false, ..Plan::new(seed, options) })
 }
 
+/// Runs a seed with the phase of lasting faults, and without the operator's acts.
+pub fn run_lasting(seed: u64, options: &Options) -> Outcome {
+    run(lasting_plan(seed, options), Chronicle::default()).0
+}
+
+/// The same, with a trace of the whole run.
+pub fn chart_lasting(seed: u64, options: &Options, _: Option<Window>) -> (Outcome, Trace) {
+    chart(lasting_plan(seed, options))
+}
+
+fn lasting_plan(seed: u64, options: &Options) -> Plan {
+    let mut plan = Plan { operates: false, ..Plan::new(seed, options) };
+    plan.add_lasting_faults();
+    plan
+}
+
 fn chart(plan: Plan) -> (Outcome, Trace) {
     let title = format!("full world, seed {}", plan.seed);
     let chronicle = Chronicle::writing(title, plan.everybody());
@@ -141,7 +160,7 @@ fn chart(plan: Plan) -> (Outcome, Trace) {
 fn run(plan: Plan, chronicle: Chronicle) -> (Outcome, World) {
     let seed = plan.seed;
     let mut world = World::new(plan, chronicle);
-    let failure = judged(|| play(&mut world)).err();
+    let failure = judged(|| play(&mut world)).err().map(|it| world.name_illnesses(it));
     if let Some(failure) = &failure {
         world.chronicle.broken(world.now, failure.to_string());
     }
@@ -154,6 +173,7 @@ fn run(plan: Plan, chronicle: Chronicle) -> (Outcome, World) {
         simulated_ns: world.now,
         hash: world.hash.value(),
         counts: world.counts,
+        tally: world.lasting.tally.clone(),
         failure,
     };
     (outcome, world)
@@ -166,20 +186,14 @@ fn play(world: &mut World) -> Result<(), Violation> {
     if !world.plan.injects_faults {
         return Ok(());
     }
+    world.copy_first_volume()?;
     while world.healed_at.is_none() {
         world.step()?;
     }
-    let healed_at = world.now;
-    let committed = world.checker.committed();
-    world.count_answers();
-    let patience_ns = world.patience_ns(committed);
-    while world.now < healed_at + world.healed_least_ns() || world.unrest(committed).is_some() {
-        if let (true, Some(unrest)) = (world.now > healed_at + patience_ns, world.unrest(committed))
-        {
-            let waited_s = patience_ns / SECOND;
-            return Err(Violation::new(Judge::Liveness, format!("after {waited_s} s: {unrest}")));
-        }
-        step_for(world, 50 * MS)?;
+    let mut patience_ns = converge(world)?;
+    if world.plan.has_lasting_faults() {
+        world.endure_lasting_faults()?;
+        patience_ns = converge(world)?;
     }
     world.stay_calm()?;
     world.closing = true;
@@ -196,6 +210,24 @@ fn play(world: &mut World) -> Result<(), Violation> {
     }
     world.conclude()?;
     world.members.iter().try_for_each(replay_flight)
+}
+
+/// Runs a world whose faults have just ended until it has converged. Returns the time that it was
+/// allowed for that.
+fn converge(world: &mut World) -> Result<u64, Violation> {
+    let healed_at = world.now;
+    let committed = world.checker.committed();
+    world.count_answers();
+    let patience_ns = world.patience_ns(committed);
+    while world.now < healed_at + world.healed_least_ns() || world.unrest(committed).is_some() {
+        if let (true, Some(unrest)) = (world.now > healed_at + patience_ns, world.unrest(committed))
+        {
+            let waited_s = patience_ns / SECOND;
+            return Err(Violation::new(Judge::Liveness, format!("after {waited_s} s: {unrest}")));
+        }
+        step_for(world, 50 * MS)?;
+    }
+    Ok(patience_ns)
 }
 
 /// Runs without new requests until everything has expired and is applied, and then long enough for
@@ -302,9 +334,10 @@ impl World {
         });
         waits
             .or_else(|| self.difference(committed))
-            .or_else(|| self.operator.unfinished())
+            .or_else(|| self.operator.unfinished(self.plan.has_lasting_faults()))
             .or_else(|| self.unknown_directory())
             .or_else(|| self.silent_group())
+            .or_else(|| self.aftereffect())
     }
 
     /// Describes what is outstanding after the last request: leases must expire, and every member

@@ -17,6 +17,8 @@ pub(super) struct Network {
     /// The members whose incoming delay grows: the period, and the factor on the time elapsed in
     /// it.
     slowing: BTreeMap<usize, (Range<u64>, u64)>,
+    /// The members whose links have a bandwidth of their own, in bytes per second.
+    thin: BTreeMap<usize, u64>,
     /// The arrival time of the last message on each lane.
     last_arrival: BTreeMap<(usize, usize, bool), u64>,
     /// The time at which each lane has sent its queued messages.
@@ -30,6 +32,7 @@ impl Network {
             rng,
             cut: BTreeMap::new(),
             slowing: BTreeMap::new(),
+            thin: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
             free_at: BTreeMap::new(),
         }
@@ -64,7 +67,8 @@ impl Network {
 
     /// The time at which a message has been sent in full, after those queued on its lane.
     fn departure(&mut self, now: u64, lane: (usize, usize, bool), message: &PeerMessage) -> u64 {
-        let Some(bytes_per_second) = self.plan.bytes_per_second else { return now };
+        let thin = self.thin.get(&lane.0).or(self.thin.get(&lane.1)).copied();
+        let Some(bytes_per_second) = thin.or(self.plan.bytes_per_second) else { return now };
         let lasts_ns = message.content_bytes().saturating_mul(1_000_000_000) / bytes_per_second;
         let free_at = self.free_at.entry(lane).or_default();
         *free_at = now.max(*free_at) + lasts_ns;
@@ -99,10 +103,16 @@ impl Network {
         self.slowing.insert(member, (time, factor));
     }
 
+    /// Limits the bandwidth of each link to and from a member.
+    pub(super) fn limit_bandwidth(&mut self, member: usize, bytes_per_second: u64) {
+        self.thin.insert(member, bytes_per_second);
+    }
+
     /// From now on, delivers every message promptly and exactly once.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
         self.slowing.clear();
+        self.thin.clear();
         self.plan.lost_ppm = 0;
         self.plan.twice_ppm = 0;
         self.plan.delay_more_ns = self.plan.delay_more_ns.min(1_000_000);

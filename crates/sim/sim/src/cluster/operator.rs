@@ -92,9 +92,10 @@ impl Operator {
         self.asked = self.asked.take().filter(|asked| asked.member != member);
     }
 
-    /// Describes the unfinished change, if any.
-    pub(super) fn unfinished(&self) -> Option<String> {
-        (self.step != Step::Rests).then(|| format!("the operator is at {:?}", self.step))
+    /// Describes the unfinished change, if any. With `adds_all`, also one that has not begun.
+    pub(super) fn unfinished(&self, adds_all: bool) -> Option<String> {
+        let is_busy = self.step != Step::Rests || (adds_all && !self.to_come.is_empty());
+        is_busy.then(|| format!("the operator is at {:?}", self.step))
     }
 }
 
@@ -105,8 +106,11 @@ impl World {
         self.hear_answer();
         self.check_removal()?;
         let step = self.operator.step;
+        // Lasting faults begin after the last change, and put member 0 back to before the first.
+        let prepares = self.plan.has_lasting_faults();
+        let has_ended = self.healed_at.is_some() && !prepares;
         let next = match step {
-            Step::Rests if self.now < self.operator.next_at || self.healed_at.is_some() => step,
+            Step::Rests if self.now < self.operator.next_at || has_ended => step,
             Step::Rests if self.operator.removed.is_empty() && self.removes_first() => {
                 Step::Removes(self.rng.position(self.plan.members))
             }
@@ -128,7 +132,10 @@ impl World {
                     |list: &[Listed]| list.iter().any(|one| is(one, new) && !one.is_learner);
                 if self.lists().any(|(_, list)| votes(&list)) {
                     let staying = |one: &usize| *one != new && !self.operator.is_out(*one);
-                    let staying: Vec<_> = (0..self.members.len()).filter(staying).collect();
+                    let first = usize::from(prepares);
+                    let grows = prepares && self.plan.members == 1;
+                    let numbers = (first..self.members.len()).filter(|_| !grows);
+                    let staying: Vec<_> = numbers.filter(staying).collect();
                     self.rng.pick(&staying).copied().map_or(Step::Rests, Step::Removes)
                 } else {
                     step
@@ -148,7 +155,8 @@ impl World {
         };
         if next != step {
             self.operator.asked = None;
-            self.operator.next_at = self.now + self.rng.below(RESTS_NS);
+            self.operator.next_at =
+                self.now + self.rng.below(if prepares { SECOND } else { RESTS_NS });
             self.chronicle.fault(self.now, None, format!("the operator: {next:?}"), None);
             if let Step::Removes(old) = next
                 && !self.operator.removed.contains(&old)

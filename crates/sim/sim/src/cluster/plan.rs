@@ -9,7 +9,7 @@ use quorate_etcd_api::Limits;
 use quorate_etcd_kv::{COMMAND_VERSION, StoreLimits};
 use quorate_etcd_server::LowerLimits;
 
-use super::{bugs, focus::Focus};
+use super::{bugs, focus::Focus, lasting::Illness};
 use crate::{core::Options, rng::Rng};
 
 /// One millisecond, in nanoseconds.
@@ -97,6 +97,9 @@ pub(super) struct Plan {
     pub(super) quota_bytes: u64,
     /// The subject that the seed concentrates on.
     pub(super) focus: Option<Focus>,
+    /// The [lasting faults](super::lasting), of which a cluster gets as many as it can spare
+    /// members. Empty in a run without that phase.
+    pub(super) illnesses: Vec<Illness>,
     /// The number of the injected bug; 0 for none.
     pub(super) mutant: u16,
 }
@@ -323,6 +326,7 @@ impl Plan {
             initial_level: COMMAND_VERSION,
             quota_bytes: 0,
             focus: None,
+            illnesses: Vec::new(),
             mutant: options.mutant,
         };
         if options.mutant >= bugs::FIRST && bugs::focus(options.mutant).is_none() {
@@ -353,6 +357,9 @@ impl Plan {
         }
         let (compacted, kept) = QUOTA_BYTES;
         plan.quota_bytes = if plan.load.compacts { compacted } else { kept };
+        if options.seconds.is_none() && plan.draws_lasting_faults() {
+            plan.add_lasting_faults();
+        }
         plan
     }
 
@@ -543,7 +550,7 @@ impl Plan {
 }
 
 /// The default limits, made independent of the machine.
-fn usual_limits() -> Limits {
+pub(super) fn usual_limits() -> Limits {
     Limits { slices_at_once: 1, write_reads_bytes_max: WRITE_READS_BYTES_MAX, ..Limits::default() }
 }
 

@@ -75,14 +75,20 @@ impl World {
             return Err(Violation::new(Judge::Contract, detail));
         }
         self.chronicle.fault(self.now, Some(member), format!("stops: {error:#}"), None);
+        self.note_damage(member, error);
         self.crash(member);
         Ok(())
     }
 
     /// Crashes a process, which may lose its unsynced writes, and schedules its restart.
     pub(super) fn crash(&mut self, member: usize) {
-        self.counts.crashes += 1;
         let style = self.rng.pick(&CrashStyle::ALL).copied().unwrap_or(CrashStyle::LoseAll);
+        self.crash_with(member, style);
+    }
+
+    /// The same, where `style` decides which of those writes are lost.
+    pub(super) fn crash_with(&mut self, member: usize, style: CrashStyle) {
+        self.counts.crashes += 1;
         let seed = self.rng.draw();
         self.chronicle.crash(self.now, member);
         if let Some(one) = self.members.get_mut(member) {
@@ -98,16 +104,25 @@ impl World {
     }
 
     pub(super) fn restart(&mut self, member: usize) -> Result<(), Violation> {
-        let now = self.now;
-        if self.operator.is_out(member) {
+        if self.operator.is_out(member) || !self.prepare_start(member) {
             return Ok(());
         }
         if self.rotten.remove(&member) && !self.handshakes.is_wiped(member) {
             self.try_a_flipped_bit(member)?;
         }
+        self.start_process(member, None)
+    }
+
+    /// Starts a member's server. `known_damage` is the damage for which it could not be replaced.
+    pub(super) fn start_process(
+        &mut self,
+        member: usize,
+        known_damage: Option<String>,
+    ) -> Result<(), Violation> {
+        let now = self.now;
         let further = (self.group_config(), self.groups.ledger.clone());
         let Some(one) = self.members.get_mut(member) else { return Ok(()) };
-        match one.start(now, &further) {
+        match one.start(now, &further, known_damage) {
             Ok(()) => {
                 let boot = one.boots;
                 self.history.starts(member);
@@ -119,7 +134,9 @@ impl World {
                 self.check_member_list(member)?;
                 self.after_event(member)
             }
-            Err(_) if self.excused.contains(&member) => {
+            Err(error) if self.excused.contains(&member) => {
+                self.chronicle.fault(now, Some(member), format!("can't start: {error:#}"), None);
+                self.note_damage(member, &error);
                 self.crash(member);
                 Ok(())
             }

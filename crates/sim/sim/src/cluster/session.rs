@@ -30,6 +30,10 @@ pub(super) struct Session {
     /// The number of members, and the one that it is connected to.
     members: usize,
     pub(super) member: usize,
+    /// Whether it stays at that member, whatever happens there.
+    is_pinned: bool,
+    /// The range of its timeout.
+    patience_ns: (u64, u64),
     pub(super) call: Option<Call>,
     /// The time of its next request.
     pub(super) next_at: u64,
@@ -46,6 +50,11 @@ pub(super) struct Session {
     pub(super) refusal: Option<(u64, String)>,
     /// The number of answers to linearizable requests.
     pub(super) answers: u64,
+    /// The times of its last successful write and linearizable read.
+    pub(super) wrote_at: u64,
+    pub(super) read_at: u64,
+    /// The latest error of any kind.
+    pub(super) error: Option<String>,
     /// The revision in the last answer, until the checker takes it.
     pub(super) told: Option<i64>,
 }
@@ -63,6 +72,8 @@ impl Session {
             workload,
             members,
             member,
+            is_pinned: false,
+            patience_ns: PATIENCE_NS,
             call: None,
             next_at: 0,
             planned: None,
@@ -72,14 +83,24 @@ impl Session {
             failure: None,
             refusal: None,
             answers: 0,
+            wrote_at: 0,
+            read_at: 0,
+            error: None,
             told: None,
         }
+    }
+
+    /// Keeps the client at `member`, with a fixed timeout.
+    pub(super) fn pin(&mut self, member: usize, patience_ns: u64) {
+        self.member = member;
+        self.is_pinned = true;
+        self.patience_ns = (patience_ns, patience_ns);
     }
 
     /// Sends the next request.
     pub(super) fn begin(&mut self, front: &Arc<Front>, now: u64) {
         let ask = self.workload.ask(&mut self.who, now);
-        let patience = self.who.rng.within(PATIENCE_NS.0, PATIENCE_NS.1);
+        let patience = self.who.rng.within(self.patience_ns.0, self.patience_ns.1);
         self.call = Some(Call::begin(front, ask, now, now + patience));
     }
 
@@ -102,8 +123,24 @@ impl Session {
 
     /// Switches to a random member.
     pub(super) fn move_on(&mut self, now: u64) {
-        self.member = self.who.rng.position(self.members);
+        self.choose_member();
         self.next_at = now + LOOK_NS;
+    }
+
+    fn choose_member(&mut self) {
+        if !self.is_pinned {
+            self.member = self.who.rng.position(self.members);
+        }
+    }
+
+    fn note_outcome(&mut self, now: u64, ask: &Ask, outcome: Option<&Result<Answer, ServerError>>) {
+        match (outcome, ask) {
+            (Some(Ok(_)), Ask::Keys(Request::Txn(_), _)) => self.wrote_at = now,
+            (Some(Ok(_)), Ask::Keys(..)) if ask.is_linearizable() => self.read_at = now,
+            (Some(Ok(_)), _) => {}
+            (Some(Err(error)), _) => self.error = Some(error.to_string()),
+            (None, _) => self.error = Some("no answer".to_owned()),
+        }
     }
 
     /// The time of its next poll or request.
@@ -122,10 +159,11 @@ impl Session {
     ) {
         let Some(call) = self.call.take() else { return };
         self.note_failure(now, &call, outcome.as_ref());
+        self.note_outcome(now, &call.ask, outcome.as_ref());
         if outcome.is_none() || matches!(call.ask, Ask::Auth(_)) {
             // This member may be cut off; and a grant made at one member should be tested at
             // another.
-            self.member = self.who.rng.position(self.members);
+            self.choose_member();
         }
         // A healthy member passes on the failure of a leader whose disk was told to fail.
         let is_relayed = matches!(call.ask, Ask::Renew(_) | Ask::TimeToLive(_))

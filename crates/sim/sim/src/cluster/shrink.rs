@@ -36,6 +36,14 @@ pub fn script_operations(
     shrink(Cuts::operations(seed, options), 0)
 }
 
+/// Runs a seed with the phase of lasting faults; if it fails, cuts it down.
+///
+/// # Errors
+/// The outcome, if the seed does not fail.
+pub fn shrink_lasting(seed: u64, options: &Options, _: usize, _: usize) -> Result<Shrunk, Outcome> {
+    shrink(Cuts::lasting(seed, options), EVENTS_MAX)
+}
+
 pub(super) fn shrink(whole: Cuts, events_max: u64) -> Result<Shrunk, Outcome> {
     let seed = whole.seed;
     let (outcome, faults) = try_out(&whole);

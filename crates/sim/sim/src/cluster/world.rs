@@ -25,6 +25,7 @@ use super::{
     handshakes::Handshakes,
     history::History,
     judge::Checker,
+    lasting::Lasting,
     member::Member,
     network::{Network, exponential},
     operator::Operator,
@@ -103,6 +104,8 @@ pub(super) enum Event {
     InjectedFault,
     FaultStep(FaultStep),
     Restart(usize),
+    /// A damaged member asks to be replaced.
+    Replacement(usize),
     /// The safety phase is over.
     Heal,
 }
@@ -134,6 +137,7 @@ pub(super) struct World {
     pub(super) lost: Vec<Weak<Host>>,
     pub(super) groups: Groups,
     pub(super) operator: Operator,
+    pub(super) lasting: Lasting,
     pub(super) healed_at: Option<u64>,
     /// How many faults there were, those that were left out included.
     pub(super) faults: u64,
@@ -170,6 +174,7 @@ impl World {
             lost: Vec::new(),
             groups: Groups::default(),
             operator: Operator::new(plan.members..plan.everybody()),
+            lasting: Lasting::new(plan.seed),
             healed_at: None,
             faults: 0,
             closing: false,
@@ -248,6 +253,7 @@ impl World {
                 Ok(())
             }
             Event::Restart(member) => self.restart(member),
+            Event::Replacement(member) => self.ask_for_replacement(member),
             Event::Heal => {
                 self.heal();
                 Ok(())
@@ -390,6 +396,9 @@ impl World {
             if running.tasks.removed().is_some() {
                 return self.leaves(member);
             }
+            if let Err(error) = running.step_assembly() {
+                return self.stopped(member, &error);
+            }
         }
         self.redialled(member);
         self.check_member_list(member)?;
@@ -448,7 +457,9 @@ impl World {
         one.look_awake(self.now, &self.plan)?;
         self.sessions.iter_mut().try_for_each(|session| session.look_refused(&self.plan))?;
         // What a member without its disk believes counts for nothing; what others believe of it is seen at them.
-        if !self.handshakes.is_wiped(member) {
+        if self.lasting.is_old_copy(member) {
+            self.checker.note_durable(one);
+        } else if !self.handshakes.is_wiped(member) {
             self.checker.look(one, self.excused.contains(&member))?;
         }
         if let Some(view) = one.running.as_ref().and_then(|running| running.raft.view(SYSTEM_GROUP))

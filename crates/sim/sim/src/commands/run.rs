@@ -1,5 +1,6 @@
 //! `quorate-sim run`: runs seeds on several threads, and charts and shrinks those that fail.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -37,6 +38,7 @@ struct Sum {
     grants: u64,
     installs: u64,
     crashes: u64,
+    tally: BTreeMap<&'static str, u64>,
     failures: Vec<(u64, Violation)>,
     hashes: Hashes<u128>,
 }
@@ -54,6 +56,9 @@ impl Sum {
         self.grants += outcome.counts.grants;
         self.installs += outcome.counts.installs;
         self.crashes += outcome.counts.crashes;
+        for (name, count) in outcome.tally {
+            *self.tally.entry(name).or_default() += count;
+        }
         self.failures.extend(outcome.failure.map(|failure| (outcome.seed, failure)));
     }
 }
@@ -91,7 +96,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     shrink(&arguments, &order, &sum)?;
     match order.world.name {
         "core" => println!("{}", quorate_sim_marks::report(&["quorate-raft"])),
-        "full" => println!("{}", quorate_sim_marks::report(&["disk", "runtime", "etcd"])),
+        "full" | "lasting" => {
+            println!("{}", quorate_sim_marks::report(&["disk", "runtime", "etcd"]))
+        }
         _ => println!(
             "{}",
             quorate_sim_marks::report(&["disk", "etcd", "extensions/tikv", "extensions/sites"])
@@ -193,6 +200,10 @@ fn report(sum: &Sum, cpu_s: f64) -> ExitCode {
         "elections={} commits={} reads={} snapshots={} crashes={}",
         sum.elections, sum.commits, sum.grants, sum.installs, sum.crashes
     );
+    if !sum.tally.is_empty() {
+        let counts = sum.tally.iter().map(|(name, count)| format!("{name}={count}"));
+        println!("lasting faults: {}", counts.collect::<Vec<_>>().join(" "));
+    }
     println!(
         "seeds={} events={} simulated_s={simulated_s:.0} cpu_s={cpu_s:.1} sim_years_per_cpu_hour={years:.3} hash={:032x} failures={}",
         sum.seeds,

@@ -25,7 +25,7 @@ pub(crate) struct World {
 }
 
 /// All worlds. The first is the default.
-const WORLDS: [World; 3] = [
+const WORLDS: [World; 4] = [
     World {
         name: "core",
         run_seed: core::run_seed,
@@ -45,6 +45,13 @@ const WORLDS: [World; 3] = [
         run_seed: cluster::run_operations,
         chart_seed: cluster::chart_operations,
         shrink: cluster::script_operations,
+        recordings: |_, _| Vec::new(),
+    },
+    World {
+        name: "lasting",
+        run_seed: cluster::run_lasting,
+        chart_seed: cluster::chart_lasting,
+        shrink: cluster::shrink_lasting,
         recordings: |_, _| Vec::new(),
     },
 ];
@@ -82,7 +89,10 @@ pub(crate) fn options(arguments: &Arguments) -> Result<Options, String> {
             return Err(format!("--{name} has no effect on an operator's acts: use --world full"));
         }
     }
-    let is_full = arguments.text("world") == Some("full");
+    if arguments.text("world") == Some("lasting") && arguments.text("seconds").is_some() {
+        return Err("--seconds has no effect on lasting faults: use --world full".to_owned());
+    }
+    let is_full = matches!(arguments.text("world"), Some("full" | "lasting"));
     if mutant != 0 && is_full != (mutant >= 200) {
         return Err(format!(
             "--mutant {mutant} is of the other world: from 200 on, of --world full"

@@ -49,6 +49,8 @@ pub struct Outcome {
     pub hash: u128,
     /// How much of what is interesting happened.
     pub counts: Counts,
+    /// The lasting faults and what came of them, by name.
+    pub tally: std::collections::BTreeMap<&'static str, u64>,
     /// What broke, if something did.
     pub failure: Option<Violation>,
 }
@@ -132,6 +134,7 @@ pub(crate) fn run_plan(plan: &Plan, watch: Watch) -> (Outcome, Watch) {
         hash: run.hash.value(),
         counts: run.world.checker.counts,
         failure,
+        ..Outcome::default()
     };
     (outcome, run.watch)
 }

@@ -57,7 +57,7 @@ impl Who {
     }
 
     /// A value that no client has written before.
-    fn value(&mut self) -> String {
+    pub(super) fn value(&mut self) -> String {
         self.written += 1;
         format!("{}.{}", self.client, self.written)
     }
