@@ -24,6 +24,7 @@ Jobs, all by default:
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
   archive        restores to 100 random revisions after kills and compactions, and to a time; an absent and a hung target; the modes that refuse it
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
+  lasting-faults one member of three has a full, slow or hung disk, damage, an old volume, a crash loop or a bad link; writes go on at the others; with --fault-etcd beside etcd 3.7.2
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on stores whose regions split, merge and change leaders: raw, in two phases and in one
   tikv-rust      the 33 tests that the crate tikv-client ships, on few regions and on many; its bank while each store is killed
@@ -88,6 +89,7 @@ import etcd_suite
 import etcdctl_script
 import fencing
 import kubeadm
+import lasting_faults
 import members
 import mishaps
 import moving
@@ -552,6 +554,7 @@ JOBS["tenants"] = job_tenants
 JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
+JOBS["lasting-faults"] = functools.partial(lasting_faults.job, etcd=etcd, paced=lambda: go_program("paced", "go", "./paced"))
 
 # These keep the processors busy, or check how soon something happens.
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
@@ -564,7 +567,7 @@ TURNS = {
     "quake": ["quake", "broken"],
     "modes": ["bft", "sites", "post-quantum"],
     "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
-    "failures": ["mishaps", "members", "damage", "recovery", "sharded"],
+    "failures": ["mishaps", "lasting-faults", "members", "damage", "recovery", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "upgrade": ["upgrade", "standby"],
     "migration": ["moving", "takeover", "migrate"],
@@ -610,6 +613,11 @@ def main():
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
     parser.add_argument("--mishap-parts", type=int, default=1, help="run one of so many parts of the mishaps' cells, chosen by --seed")
     parser.add_argument("--mishap-only", default="", metavar="REGEX", help="only the cells with such a MODE/MISHAP")
+    parser.add_argument("--fault-parts", type=int, default=1, help="run one of so many parts of the rows of lasting-faults, chosen by --seed")
+    parser.add_argument("--fault-only", default="", metavar="REGEX", help="only the rows with such a FAULT/ROLE")
+    parser.add_argument("--fault-rounds", type=int, default=1, help="how often each row runs; the table has the medians")
+    parser.add_argument("--fault-pace", type=int, default=50, metavar="MS", help="the time between two puts at a healthy member")
+    parser.add_argument("--fault-etcd", action="store_true", help="give etcd 3.7.2 the same faults")
     parser.add_argument("--bft-all", action="store_true", help="the bft job runs all of etcd's tests of keys, transactions, watches and leases, directly and through signing proxies")
     parser.add_argument("--bft-requests", type=int, default=100, help="how many requests each of eight Go clients sends beside a liar in the bft job")
     parser.add_argument("--judge", type=Path, help="quorate-check's example of that name, for the bft job; built when not given")
