@@ -21,6 +21,10 @@ quorate_duties::finding_codes! {
         "A member is seconds behind the others in applying.",
         "Give it more CPU, or fewer clients.";
 
+    MEMBER_STALLED = "member-stalled",
+        "A member is behind the others, and takes no more entries.",
+        "Read its own findings and its log, and look at its disk and its link to the leader.";
+
     OVERLOAD = "overload",
         "The cluster receives more requests than it can serve, or is forecast to.",
         "Find the writers on the console's Workload page.";

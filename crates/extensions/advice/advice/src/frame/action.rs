@@ -18,8 +18,6 @@ const COOL_DOWN_MS: u64 = 30_000;
 const THROTTLE_LASTS_MS: u64 = 60_000;
 /// The most that a throttle holds a write back.
 const THROTTLE_MS_MAX: u64 = 100;
-/// A disk whose syncs take this long acknowledges nothing in time, in seconds.
-const STALLED_FROM: f64 = 1.0;
 
 /// A step that the leader takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -161,8 +159,7 @@ fn is_usable(cluster: &ObservedCluster, member: &MemberView) -> bool {
 /// the slack of [`is_usable`] for long.
 fn is_sound(member: &MemberView, symptoms: &[Symptom]) -> bool {
     let lags = symptoms.iter().any(|it| (it.member, it.kind) == (member.id, SymptomKind::Lagging));
-    let is_stalled = member.value(Series::FsyncMean) >= STALLED_FROM;
-    !lags && !is_stalled && member.vitals.as_ref().is_some_and(|it| !it.is_damaged)
+    !lags && !member.has_hung_disk() && member.vitals.as_ref().is_some_and(|it| !it.is_damaged)
 }
 
 /// Lets one action run at a time.

@@ -4,11 +4,11 @@ use quorate_duties::{HealthFinding, Severity::Warning};
 
 use crate::{
     codes::{
-        DISK_FILLING, DISK_SLOW, FREQUENT_ELECTIONS, LINK_SLOW, MEMBER_BEHIND, MEMORY_HIGH,
-        OVERLOAD,
+        DISK_FILLING, DISK_SLOW, FREQUENT_ELECTIONS, LINK_SLOW, MEMBER_BEHIND, MEMBER_STALLED,
+        MEMORY_HIGH, OVERLOAD,
     },
     history::{Resolution, Series, SeriesHistory},
-    observe::{ObservedCluster, Symptom, SymptomKind, duration_text, median},
+    observe::{MemberView, ObservedCluster, Symptom, SymptomKind, duration_text, median},
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -45,6 +45,11 @@ fn explain(now_ms: u64, cluster: &ObservedCluster, symptom: &Symptom) -> Option<
         SymptomKind::SlowLink => (&LINK_SLOW, "has a slow network"),
         SymptomKind::DiskFull => (&DISK_FILLING, "has a nearly full disk"),
         SymptomKind::Memory => (&MEMORY_HIGH, "takes much more memory than its peers"),
+        SymptomKind::Lagging
+            if cluster.member(symptom.member).is_some_and(MemberView::is_stalled) =>
+        {
+            (&MEMBER_STALLED, "stands still")
+        }
         SymptomKind::Lagging => (&MEMBER_BEHIND, "is behind"),
         SymptomKind::Overload => (&OVERLOAD, "leads an overloaded cluster"),
     };
@@ -97,6 +102,20 @@ fn count_events(rates: &[f64]) -> f64 {
 mod tests {
     use super::*;
     use crate::history::SeriesSample;
+
+    #[test]
+    fn member_that_stands_still_is_not_told_to_get_more_cpu() {
+        let code = |sync, commits, commit| {
+            let cluster = ObservedCluster::healthy(3).with(2, Series::FsyncMean, sync);
+            let mut cluster = cluster.with(2, Series::Commits, commits);
+            cluster.vitals_mut(2).commit = commit;
+            let kind = SymptomKind::Lagging;
+            let symptom = Symptom { member: 2, kind, since_ms: 0, evidence: String::new() };
+            explain(0, &cluster, &symptom).unwrap().code
+        };
+        assert_eq!([code(1.0, 5.0, 9), code(0.1, 0.0, 0)], ["member-stalled"; 2]);
+        assert_eq!([code(0.1, 5.0, 0), code(0.1, 0.0, 9)], ["member-behind"; 2]);
+    }
 
     #[test]
     fn one_election_in_a_partial_step_counts_once() {

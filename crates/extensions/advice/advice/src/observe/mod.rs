@@ -138,10 +138,25 @@ impl ObservedCluster {
     }
 }
 
+/// The time of a sync from which a disk counts as hung, in seconds.
+const HUNG_FROM: f64 = 1.0;
+
 impl MemberView {
     /// Its latest value of a series, or NaN.
     pub fn value(&self, series: Series) -> f64 {
         self.vitals.as_ref().map_or(f64::NAN, |vitals| vitals.sample.get(series))
+    }
+
+    /// Whether its syncs take so long that it acknowledges nothing in time.
+    pub(crate) fn has_hung_disk(&self) -> bool {
+        self.value(Series::FsyncMean) >= HUNG_FROM
+    }
+
+    /// Whether a member that is behind stands still: its disk hangs, or it takes no entries and has
+    /// none left to apply. Neither more CPU nor fewer writes would help it.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let has_applied_all = self.vitals.as_ref().is_some_and(|it| it.applied >= it.commit);
+        self.has_hung_disk() || (has_applied_all && self.value(Series::Commits) <= 0.0)
     }
 }
 

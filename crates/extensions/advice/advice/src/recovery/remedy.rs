@@ -81,6 +81,9 @@ impl Remedy {
         if !cluster.member(member).is_some_and(|it| it.is_voter) {
             return Err(format!("{name} has no vote, so it delays no commit"));
         }
+        let stands_still = |it: &MemberView| {
+            it.has_hung_disk() || (symptom.kind == SymptomKind::Lagging && it.is_stalled())
+        };
         let (first, back) = match self {
             Self::MoveLeader if cluster.leader != Some(member) => {
                 return Err(format!("{name} does not lead"));
@@ -91,6 +94,9 @@ impl Remedy {
                 let sync = |it: &MemberView| it.value(Series::FsyncMean).min(f64::MAX);
                 let best = able.min_by(|one, other| sync(one).total_cmp(&sync(other)));
                 (MoveLeader { to: best.ok_or("no healthy voter could lead")?.id }, None)
+            }
+            Self::Throttle if cluster.member(member).is_some_and(stands_still) => {
+                return Err(format!("{name} stands still, so fewer writes would not help it"));
             }
             Self::Throttle => (Throttle { millis: THROTTLE_MS }, Some(Throttle { millis: 0 })),
             // The member is promoted again once it is healthy, whatever the outcome of the

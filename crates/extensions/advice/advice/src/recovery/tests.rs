@@ -150,6 +150,23 @@ fn approved_recovery_does_not_begin_once_all_is_off() {
 }
 
 #[test]
+fn writes_are_not_throttled_for_a_member_that_stands_still() {
+    for (sync, commits, is_throttled) in
+        [(0.002, 5.0, true), (0.002, 0.0, false), (9.0, 5.0, false)]
+    {
+        let mut scene = Scene::new("throttle", 3, 2);
+        let cluster = ObservedCluster::healthy(3).with(2, Series::FsyncMean, sync);
+        scene.cluster = cluster.with(2, Series::Commits, commits);
+        for id in [1, 3] {
+            let vitals = scene.cluster.vitals_mut(id);
+            vitals.commit = 9;
+            vitals.applied = 9;
+        }
+        assert_eq!(scene.run(50).contains(&Throttle { millis: 20 }), is_throttled);
+    }
+}
+
+#[test]
 fn remedy_that_did_not_help_loses_its_place() {
     let mut scene = Scene::new("all", 5, 2);
     let lag = |scene: &mut Scene, applied| {
