@@ -276,6 +276,8 @@ pub struct Cluster {
     pub cut: BTreeSet<usize>,
     /// The members whose apply side is stalled.
     pub hung: BTreeSet<usize>,
+    /// The members whose log side is stalled.
+    pub hung_logs: BTreeSet<usize>,
     /// Keeps the apply sides busy in every round.
     pub busy: bool,
     /// No job runs.
@@ -335,6 +337,7 @@ impl Cluster {
             numbers: BTreeMap::new(),
             cut: BTreeSet::new(),
             hung: BTreeSet::new(),
+            hung_logs: BTreeSet::new(),
             busy: false,
             holds_jobs: false,
             leader_answer_bytes_max: 0,
@@ -466,8 +469,11 @@ impl Cluster {
     pub fn step(&mut self) {
         for (number, member) in self.members.iter_mut().enumerate() {
             let disk = &self.disks[number];
-            while member.raft.is_ready() || member.log.is_ready() {
-                member.log.round();
+            let has_log = !self.hung_logs.contains(&number);
+            while member.raft.is_ready() || (has_log && member.log.is_ready()) {
+                if has_log {
+                    member.log.round();
+                }
                 let calls = disk.counts();
                 member.raft.round().unwrap();
                 assert_eq!(disk.counts(), calls, "the Raft side of {number} waits for its disk");

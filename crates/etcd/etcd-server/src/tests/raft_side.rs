@@ -9,10 +9,11 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use quorate_etcd_api::backend::Backend;
+use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::Command;
 use quorate_etcd_member::{LowerLimits, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use quorate_host::Waiter;
 use quorate_node::Scope;
 use quorate_vfs::MemoryVfs;
 
@@ -63,6 +64,48 @@ fn a_follower_catches_up_from_entries_that_only_the_log_has() {
     cluster.pass_ms(500);
     let applied = |member: usize| cluster.members[member].handle.0.replica.status.applied();
     assert_eq!((applied(follower), applied(leader)), (applied(leader), before + 60));
+}
+
+#[test]
+fn calls_at_a_member_whose_disk_hangs_time_out_early() {
+    for is_leader in [true, false] {
+        let mut cluster = Cluster::new(3, &ServerConfig::default());
+        let ill = (cluster.leader() + usize::from(!is_leader)) % 3;
+        put(&mut cluster, ill, 1);
+        cluster.pass_ms(300);
+        cluster.hung_logs.insert(ill);
+        let began = cluster.now_ms();
+        let request = PutRequest { key: "k".into(), ..PutRequest::default() };
+        let written = cluster.propose(ill, &Command::Put(request));
+        assert!(matches!(written, Err(ServerError::Timeout)), "{written:?}");
+        assert!((1_000..1_300).contains(&(cluster.now_ms() - began)));
+        let handle = cluster.handle(ill);
+        let read = cluster.wait(handle.read_barrier());
+        assert!(matches!(read, Err(ServerError::Timeout)), "{read:?}");
+        assert!((2_000..2_500).contains(&(cluster.now_ms() - began)));
+        cluster.hung_logs.clear();
+        cluster.pass_ms(2_000);
+        put(&mut cluster, ill, 2);
+    }
+}
+
+#[test]
+fn write_outlasts_a_hang_while_no_other_member_leads() {
+    for size in [1, 3] {
+        let mut cluster = Cluster::new(size, &ServerConfig::default());
+        let leader = cluster.leader();
+        put(&mut cluster, leader, 1);
+        cluster.hung_logs.extend(0..size);
+        let outcome = Arc::new(Mutex::new(None));
+        let noted = Arc::clone(&outcome);
+        let request = PutRequest { key: "k".into(), ..PutRequest::default() };
+        let waiter = Waiter::Call(Box::new(move |reply| *noted.lock() = Some(reply.is_ok())));
+        cluster.handle(leader).0.propose(&Command::Put(request), Scope::Anywhere, Some(waiter));
+        cluster.pass_ms(2_500);
+        cluster.hung_logs.clear();
+        cluster.run_until(|_| outcome.lock().is_some());
+        assert_eq!(*outcome.lock(), Some(true));
+    }
 }
 
 /// After a start, what is committed is in the log only, and in pieces as small as the apply side

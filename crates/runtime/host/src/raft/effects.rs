@@ -20,7 +20,11 @@ use quorate_raft::{Mono, Notice};
 
 use super::RaftLoop;
 use crate::{
-    Error, env::Observed, host::ApplyInput, oneshot::WakeBatch, requests::Milestone,
+    Error,
+    env::{Observed, nanoseconds},
+    host::ApplyInput,
+    oneshot::WakeBatch,
+    requests::Milestone,
     snapshot::Snapshots,
 };
 
@@ -143,6 +147,7 @@ impl RaftLoop {
         #[cfg(feature = "mutants")]
         let job = job.map(|job| self.forget_votes_by_bug(job));
         if let Some(job) = job {
+            self.log_hangs_at = Some(now.after(nanoseconds(self.host.config.election_timeout)));
             self.host.log.put(job);
         }
     }

@@ -40,6 +40,7 @@ mod bugs;
 mod echoes;
 mod effects;
 mod groups;
+mod hung_disk;
 mod inspect;
 mod notices;
 mod screening;
@@ -109,6 +110,10 @@ pub struct RaftLoop {
     next_write_at: Mono,
     /// The deadline for stopping, once a stop was requested.
     end_at: Option<Mono>,
+    /// When the log loop's current job counts as hung; `None` if it has none.
+    log_hangs_at: Option<Mono>,
+    /// When a hung disk last ended the waiting calls.
+    calls_ended_at: Mono,
     /// When the last round began.
     pub(crate) round_begun: Mono,
     /// The buffer for the applied indexes of one round.
@@ -169,6 +174,8 @@ impl RaftLoop {
             sync_interval_ns: 0,
             next_write_at: Mono(0),
             end_at: None,
+            log_hangs_at: None,
+            calls_ended_at: Mono(0),
             round_begun: Mono(0),
             newly_applied: Vec::new(),
             echoes: None,
@@ -272,6 +279,9 @@ impl RaftLoop {
         self.active.end_waits(limit);
         self.step_node(now)?;
         self.execute_effects(now)?;
+        if self.log_hangs_at.is_some_and(|at| at <= now) {
+            self.end_calls_at_hung_disk(now);
+        }
         // An inspection waits until the records staged so far are durable, so it comes after this
         // round's records are staged.
         self.answer_inspections(now)?;
@@ -382,6 +392,7 @@ impl RaftLoop {
             }
             RaftInput::Retired(group, outcome) => self.retired(group, outcome),
             RaftInput::LogDone(written) => {
+                self.log_hangs_at = None;
                 // A failed write ends the loop. A retry could report success for data that the
                 // kernel has dropped after the failed sync.
                 for (group, token) in self.log.take_back(*written)? {
