@@ -5,7 +5,7 @@ use std::{
 };
 
 use quorate_host::{HostConfig, Identity, MemberConfig, nanoseconds};
-use quorate_node::{GroupConfig, NodeConfig};
+use quorate_node::{ElectionLimit, GroupConfig, NodeConfig};
 use quorate_raft::{Core, LEASE_MS_MAX, Mono, NodeId, Recovered, SnapshotMeta};
 use quorate_storage::{WalConfig, snapshot::CHUNK_BYTES};
 
@@ -13,6 +13,9 @@ use crate::{PeerTransport, command};
 
 /// The longest address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
+
+/// The most elections of idle groups that a member runs at a time.
+const ELECTIONS_MAX: usize = 256;
 
 /// The builder of one member of a cluster: begin with [`founder`](Self::founder) or
 /// [`join`](Self::join), change any settings, and end with [`open`](Self::open). The same
@@ -341,8 +344,10 @@ impl Config {
     pub(crate) fn node(&self, me: NodeId, incarnation: u64) -> NodeConfig {
         let request_timeout_ns = nanoseconds(self.call_timeout());
         let shared_flight_bytes_max = GroupConfig::default().flight_bytes_max;
+        let limit = ElectionLimit { window_max: ELECTIONS_MAX, exempt: quorate_host::SYSTEM_GROUP };
         NodeConfig {
             request_timeout_ns,
+            elections: self.groups.factory.is_some().then_some(limit),
             shared_flight_bytes_max,
             ..NodeConfig::new(self.raft(me), incarnation)
         }

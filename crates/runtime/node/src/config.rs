@@ -1,6 +1,6 @@
 //! The settings and limits of a node and of its groups.
 
-use quorate_raft::NodeId;
+use quorate_raft::{GroupId, NodeId};
 
 use crate::command::CommandPort;
 
@@ -55,9 +55,22 @@ pub struct NodeConfig {
     /// How many hibernated groups wake in a heartbeat interval when a node fails or returns. With a
     /// limit, a leader that keeps its quorum does not wake at all. `None`: all wake at once.
     pub wakes_per_heartbeat: Option<usize>,
+    /// The bound on the elections that run at a time. `None`: every group campaigns when its timer
+    /// expires.
+    pub elections: Option<ElectionLimit>,
     /// The memory, in bytes, of the few flight recorders that active groups without one of their
     /// own take turns with. A borrowed recorder does not keep its group from hibernating. 0: none.
     pub shared_flight_bytes_max: usize,
+}
+
+/// The bound on the elections that a node with many groups runs at a time.
+#[derive(Clone, Copy, Debug)]
+pub struct ElectionLimit {
+    /// The largest window. It begins at 8, and grows while elections are quick. Groups that a
+    /// client waits for have this many further slots.
+    pub window_max: usize,
+    /// The group that the others depend on. It never waits.
+    pub exempt: GroupId,
 }
 
 /// The settings of one group, which depend on its state machine.
@@ -123,6 +136,7 @@ impl NodeConfig {
             log_hold_bytes_max: 128 << 20,
             node_of: |member| member,
             wakes_per_heartbeat: None,
+            elections: None,
             shared_flight_bytes_max: 0,
         }
     }

@@ -19,7 +19,7 @@
 //! | `node` | [`Node`]: routes events to groups and collects their effects; [`NodeShard`] |
 //! | `group` | one group: write and read paths, effects, log compaction, hibernation |
 //! | `requests` | the queues of proposals and reads |
-//! | `sharing` | the scheduler, and the memory budget of all groups |
+//! | `sharing` | the scheduler, the slots for elections, and the memory budget of all groups |
 //! | `api` | events and effects |
 //! | `config` | settings and limits |
 //! | `peers` | messages between nodes, peer identity, liveness, the send window |
@@ -53,7 +53,7 @@ pub use api::{NodeEvent, Proposal, Scope};
 pub use command::CommandPort;
 pub use command::Unreadable;
 pub use command::{ENVELOPE_BYTES, ENVELOPE_VERSION, Envelope, EnvelopeError};
-pub use config::{GroupConfig, NodeConfig, NodeTuning};
+pub use config::{ElectionLimit, GroupConfig, NodeConfig, NodeTuning};
 pub use deadline::earliest;
 pub use group::{GroupStart, StateLogMismatch};
 pub use log::{Entry, LogError, LogRecord, LogStore};

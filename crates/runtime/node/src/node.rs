@@ -1,5 +1,6 @@
 //! The node: adds and removes groups, routes events to them, and collects their effects.
 
+mod campaigns;
 mod shard;
 mod tuning;
 
@@ -18,7 +19,7 @@ use crate::deadline::earliest;
 use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, RecorderPool, Round};
 use crate::log::LogStore;
 use crate::peers::{Liveness, Pacer, PeerMessage, PeerNews};
-use crate::sharing::{Amounts, Budget, GroupTable, Scheduler};
+use crate::sharing::{Amounts, Budget, Elections, GroupTable, Scheduler};
 
 /// Drives the groups of one node. Time, log and messages are arguments; it has no clock, disk or
 /// network.
@@ -35,6 +36,9 @@ pub struct Node {
     /// The node of each member whose id does not tell it.
     aliases: BTreeMap<NodeId, NodeId>,
     pacer: Pacer,
+    elections: Elections,
+    /// The nodes that are connected or have sent something, if elections are bounded.
+    connected: BTreeSet<NodeId>,
     recorders: RecorderPool,
     /// Hibernated groups whose core was unpacked for inspection since the last round.
     unpacked: RefCell<Vec<GroupId>>,
@@ -137,6 +141,8 @@ impl Node {
             liveness: Liveness::default(),
             aliases: BTreeMap::new(),
             pacer: Pacer::default(),
+            elections: Elections::default(),
+            connected: BTreeSet::new(),
             recorders: RecorderPool::default(),
             unpacked: RefCell::default(),
             shared,
@@ -218,6 +224,7 @@ impl Node {
             }
         }
         self.pacer.take(group);
+        self.elections.forget(group);
         self.recorders.release(group);
         self.leaving.insert(group);
         out.io.push(NodeIo::Removed { group });
@@ -250,13 +257,14 @@ impl Node {
         } else if let NodeEvent::CommandVersion { version } = event {
             self.shared.command_version = version;
         } else if let NodeEvent::Wake = event {
-            for group in self.scheduler.due(call.now) {
+            for group in self.due_groups(call.now) {
                 self.step_group(group, NodeEvent::Wake, call);
             }
         }
     }
 
-    /// Gives a hibernated group the news of other nodes that waits for its turn, if there is any.
+    /// Lets a group that a client waits for go first: it gets the news of other nodes that waits
+    /// for its turn, and campaigns before the idle groups.
     pub fn hurry(
         &mut self,
         now: Mono,
@@ -267,6 +275,7 @@ impl Node {
         if self.pacer.has_news(group) {
             self.visit(group, &mut Call { now, log, out }, |_, _| {});
         }
+        self.note_requested(group, now);
     }
 
     /// Has `group` dispatch its committed entries again, to a new state machine that begins at
@@ -335,9 +344,12 @@ impl Node {
     /// Tracks the liveness of nodes, on which quiet groups rely instead of heartbeats.
     #[inline]
     fn watch_nodes(&mut self, event: &NodeEvent, call: &mut Call<'_>) {
-        let NodeConfig { raft, wakes_per_heartbeat, .. } = &self.shared.config;
+        let NodeConfig { raft, wakes_per_heartbeat, elections, .. } = &self.shared.config;
         if let NodeEvent::Peer { from, .. } = event {
             let node = node_of(&self.aliases, &self.shared, *from);
+            if elections.is_some() {
+                self.connected.insert(node);
+            }
             if self.liveness.heard(node, call.now) {
                 self.spread(node, PeerNews::Heard, call);
             }
@@ -367,6 +379,12 @@ impl Node {
         let wakes_per_heartbeat = self.shared.config.wakes_per_heartbeat;
         let node_of = |member| node_of(&self.aliases, &self.shared, member);
         self.pacer.note(node, news);
+        match news {
+            PeerNews::Up => _ = self.connected.insert(node),
+            PeerNews::Down | PeerNews::Gone => _ = self.connected.remove(&node),
+            // A silent node may only be overloaded.
+            PeerNews::Silent | PeerNews::Heard => {}
+        }
         let mut at_once = Vec::new();
         for (id, slot) in self.groups.range(..) {
             let is_on_node = |member| node_of(member) == node;
@@ -389,7 +407,8 @@ impl Node {
     #[inline]
     pub fn next_deadline(&self) -> Option<Mono> {
         let nodes = self.liveness.next_deadline(&self.shared.config.raft);
-        earliest([self.scheduler.next_deadline(), nodes, self.pacer.next_deadline()])
+        let slots = self.elections.next_deadline();
+        earliest([self.scheduler.next_deadline(), nodes, self.pacer.next_deadline(), slots])
     }
 
     fn step_group(&mut self, id: GroupId, event: NodeEvent, call: &mut Call<'_>) {

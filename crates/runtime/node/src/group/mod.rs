@@ -104,6 +104,10 @@ pub(crate) struct Group {
     batch_due: Option<Mono>,
     /// The node counts it among its quiet groups.
     pub(crate) is_quiet: bool,
+    /// Its election timer has expired, and it waits for one of the node's slots for elections.
+    pub(crate) awaits_slot: bool,
+    /// A client has asked for it since its last campaign.
+    pub(crate) is_requested: bool,
 }
 
 /// The context of a call into a group: time, settings, log and output buffers.
@@ -211,6 +215,8 @@ impl Group {
             spacing: Spacing::default(),
             batch_due: None,
             is_quiet: false,
+            awaits_slot: false,
+            is_requested: false,
         }
     }
 
@@ -275,6 +281,11 @@ impl Group {
 
     /// Ends a round.
     pub(crate) fn finish(&mut self, round: &mut Round<'_>) {
+        if self.awaits_slot {
+            // With a new request, it queues again and further ahead.
+            let is_overtaking = self.has_requests() && !self.is_requested;
+            self.awaits_slot = self.is_campaign_due(round.now) && !is_overtaking;
+        }
         self.read_again(round);
         self.expire(round);
         self.send_proposals(round);
@@ -330,7 +341,8 @@ impl Group {
         let resend = self.proposals.resend_at().filter(|_| follows);
         let expiry = self.oldest().map(|oldest| oldest.after(config.request_timeout_ns));
         let change = self.change.as_ref().map(|one| one.deadline(config.request_timeout_ns));
-        earliest([self.core.next_deadline(), question, resend, expiry, change, self.batch_due])
+        let core = self.core.next_deadline().filter(|_| !self.awaits_slot);
+        earliest([core, question, resend, expiry, change, self.batch_due])
     }
 
     /// The term in which this node leads, if it does.
@@ -339,12 +351,23 @@ impl Group {
         (view.role == Role::Leader).then_some(view.term)
     }
 
+    /// Whether the core's timer has expired while this node does not lead.
+    pub(crate) fn is_campaign_due(&self, now: Mono) -> bool {
+        self.leads().is_none() && self.core.next_deadline().is_some_and(|due| due <= now)
+    }
+
+    /// Whether a proposal or a read waits.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.oldest().is_some()
+    }
+
     fn is_leaderless(&self) -> bool {
         self.core.view().leader.is_none()
     }
 
     fn wake(&mut self, round: &mut Round<'_>) {
-        if self.core.next_deadline().is_some_and(|deadline| deadline <= round.now) {
+        let is_due = self.core.next_deadline().is_some_and(|deadline| deadline <= round.now);
+        if is_due && !self.awaits_slot {
             self.tell(Event::Wake, round);
         }
         if self.proposals.resend_at().is_some_and(|at| at <= round.now) {

@@ -92,7 +92,7 @@ impl Node {
         }
         if self.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.watch_nodes(&NodeEvent::Wake, call);
-            self.scheduler.due(now).into_iter().for_each(|id| self.make_ready(id, call));
+            self.due_groups(now).into_iter().for_each(|id| self.make_ready(id, call));
         }
         let count = count.max(1);
         let ready = self.scheduler.lend_ready();

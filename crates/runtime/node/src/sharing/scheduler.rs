@@ -106,6 +106,13 @@ impl Scheduler {
         }
     }
 
+    /// Sets a group's deadline until its next visit.
+    pub(crate) fn wake_at(&mut self, group: GroupId, schedule: &mut ScheduleEntry, at: Mono) {
+        self.cancel(group, schedule);
+        schedule.deadline = Some(at);
+        self.deadlines.insert((at, group));
+    }
+
     /// When the first group is to be woken.
     #[inline]
     pub(crate) fn next_deadline(&self) -> Option<Mono> {

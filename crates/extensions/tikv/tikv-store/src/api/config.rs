@@ -28,7 +28,8 @@ pub struct StoreConfig {
     /// The longest time that a follower waits for its leader before it campaigns.
     pub election_timeout: Duration,
     /// The most idle regions that start or wake in a heartbeat interval after a restart or the loss
-    /// of a store. Regions with a request go first and don't count.
+    /// of a store. Regions with a request go first and don't count. It is also the most of them
+    /// that campaign at a time; fewer do while elections are slow.
     pub wakes_per_heartbeat: usize,
     /// A follower waits the whole election timeout for a silent leader, and does not adapt.
     pub waits_full_timeout: bool,
@@ -153,4 +154,6 @@ pub enum StoreBug {
     WriteIgnoresEpoch,
     /// The log records a snapshot that is not durable in the engine yet.
     InstallLoggedEarly,
+    /// Every region campaigns when its timer expires, however many elections are running.
+    ElectionsUnbounded,
 }

@@ -8,13 +8,15 @@ use std::{
 
 use quorate_engine::{Batch, Durability, Engine};
 use quorate_lsm::{Lsm, LsmConfig};
-use quorate_node::{GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig, NodeEffects};
+use quorate_node::{
+    ElectionLimit, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig, NodeEffects,
+};
 use quorate_raft::{
     EntryKind, EntryMeta, EntryRange, GroupId, HardState, Index, Membership, NodeId, SnapshotMeta,
     Term,
 };
 use quorate_storage::Wal;
-use quorate_tikv_region::{RegionDescriptor, RegionId, RegionState, ReplicaId};
+use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, RegionState, ReplicaId};
 
 use super::{
     ORIGIN, Phase, RegionReplica, RegionStore, Replicas,
@@ -26,7 +28,7 @@ use super::{
     spare_heartbeats::SpareHeartbeats,
 };
 use crate::{
-    StoreConfig, StoreEnv, StoreError, StoreIdentity, StoreStats,
+    StoreBug, StoreConfig, StoreEnv, StoreError, StoreIdentity, StoreStats,
     api::Inbox,
     disk::{
         LogWrite, SharedEngine, SharedLog,
@@ -159,6 +161,10 @@ fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> Node
         cache_bytes_max: config.entry_cache_bytes_max,
         node_of: |member| ReplicaId::from(member).store().node(),
         wakes_per_heartbeat: Some(config.wakes_per_heartbeat),
+        elections: (!config.has(StoreBug::ElectionsUnbounded)).then_some(ElectionLimit {
+            window_max: config.wakes_per_heartbeat,
+            exempt: PLACEMENT_REGION.group(),
+        }),
         shared_flight_bytes_max: config.flight_bytes_max,
         ..NodeConfig::new(raft, seed)
     }
