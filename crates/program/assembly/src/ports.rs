@@ -1,6 +1,6 @@
 //! What a process needs from its environment.
 
-use std::{collections::BTreeMap, fmt, io, sync::Arc};
+use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
 
 use quorate_net::{Lane, PeerEvent, StorePacket};
 use quorate_node::{Admission, PeerInfo};
@@ -77,6 +77,20 @@ pub trait StorePeers: fmt::Debug + Send + Sync {
 
     /// In a joined store, replaces the set of members.
     fn meet_members(&self, members: &BTreeMap<NodeId, String>);
+
+    /// Whether bulk data that was sent `age` ago may still be on its way to `to`, over a connection
+    /// that is alive. It is then neither lost nor late. A transport that cannot tell says no.
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        let _ = (to, age);
+        false
+    }
+
+    /// Whether bulk data has been arriving from `from` for a while, and more waits behind it. The
+    /// sender is then not silent. A transport that cannot tell says no.
+    fn is_receiving(&self, from: NodeId) -> bool {
+        let _ = from;
+        false
+    }
 }
 
 /// The receiver of the transport's events for a store.

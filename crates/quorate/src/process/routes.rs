@@ -35,6 +35,8 @@ struct Routes {
     groups: BTreeSet<GroupId>,
     outward: BTreeMap<Address, Address>,
     inward: BTreeMap<Address, Address>,
+    /// The node of each replica in `outward`.
+    nodes: BTreeMap<NodeId, NodeId>,
 }
 
 impl Routes {
@@ -57,7 +59,8 @@ impl Routes {
                 inward.insert(carried, (group, there));
             }
         }
-        Self { groups, outward, inward }
+        let nodes = outward.iter().map(|((_, replica), (_, node))| (*replica, *node)).collect();
+        Self { groups, outward, inward, nodes }
     }
 
     /// Readdresses a message by `table`. Returns whether it may pass.
@@ -95,6 +98,11 @@ impl Router {
         Arc::new(Self { transport, routes: RwLock::default(), fence: Arc::new(Fence::new(clock)) })
     }
 
+    /// The node that a replica is on.
+    fn node_of(&self, replica: NodeId) -> NodeId {
+        self.routes.read_recursive().nodes.get(&replica).copied().unwrap_or(replica)
+    }
+
     /// Whether a message is for or from a replica that is fenced.
     fn is_fenced(&self, message: &PeerMessage) -> bool {
         message.group().is_some_and(|group| self.fence.holds_back(group))
@@ -127,6 +135,14 @@ impl Peers for Router {
         self.transport.meet(members, removed)
     }
 
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        self.transport.is_in_transit(self.node_of(to), age)
+    }
+
+    fn is_receiving(&self, from: NodeId) -> bool {
+        self.transport.is_receiving(self.node_of(from))
+    }
+
     fn relieve_readers(&self, patience: Duration) {
         self.transport.relieve_readers(patience);
     }
@@ -146,8 +162,7 @@ impl Process {
         let own = self.local.lock().incarnations.all(identity.cluster_id, identity.me);
         let routes = Routes::new(&records, identity.me, &own);
         if routes != *self.router.routes.read_recursive() {
-            let aliases = routes.outward.iter().map(|((_, replica), (_, node))| (*replica, *node));
-            self.host.set_aliases(aliases.collect());
+            self.host.set_aliases(routes.nodes.clone());
             *self.router.routes.write() = routes;
         }
     }

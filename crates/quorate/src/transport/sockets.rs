@@ -63,6 +63,14 @@ impl Peers for Sockets {
         true
     }
 
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        self.transport.read().as_ref().is_some_and(|transport| transport.is_in_transit(to, age))
+    }
+
+    fn is_receiving(&self, from: NodeId) -> bool {
+        self.transport.read().as_ref().is_some_and(|transport| transport.is_receiving(from))
+    }
+
     fn relieve_readers(&self, patience: Duration) {
         if let Some(transport) = &*self.transport.read() {
             transport.relieve_readers(patience);

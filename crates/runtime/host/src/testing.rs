@@ -6,7 +6,7 @@ use std::{
     fmt, io,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -39,6 +39,8 @@ pub(crate) struct RecordedPeers {
     pub(crate) refuses: Mutex<Option<GroupId>>,
     /// How often the readers were relieved.
     pub(crate) reliefs: Mutex<usize>,
+    pub(crate) is_in_transit: AtomicBool,
+    pub(crate) is_receiving: AtomicBool,
 }
 
 impl Peers for RecordedPeers {
@@ -47,6 +49,14 @@ impl Peers for RecordedPeers {
         let is_taken = refused.is_none() || message.group() != refused;
         self.sent.lock().extend(is_taken.then_some((to, message)));
         is_taken
+    }
+
+    fn is_in_transit(&self, _: NodeId, _: Duration) -> bool {
+        self.is_in_transit.load(SeqCst)
+    }
+
+    fn is_receiving(&self, _: NodeId) -> bool {
+        self.is_receiving.load(SeqCst)
     }
 
     fn relieve_readers(&self, _: Duration) {

@@ -91,7 +91,8 @@ fn serve(shared: &Shared, socket: &Arc<Socket>, number: u64, security: Security)
                 if hello.lane == Lane::Urgent {
                     peer.counters.arrivals.lock().resume(shared.now_ns());
                 }
-                return Reader::new(stream, receiver, &hello, peer, number, address).run(shared);
+                return Reader::new(shared, stream, receiver, &hello, peer, number, address)
+                    .run(shared);
             }
         }
         Ok(None) => {}

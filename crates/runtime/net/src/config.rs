@@ -57,9 +57,10 @@ pub struct Limits {
     /// The minimum interval between log lines about unauthenticated connections; the rest are
     /// counted.
     pub unauthenticated_logged_every: Duration,
-    /// A connection that is idle for this long is closed. Pings keep a healthy one active.
+    /// A connection without a sign of life for this long is closed. Pings, pongs and the receipts
+    /// for arriving bytes keep a healthy one active.
     pub idle_wait_max: Duration,
-    /// A write that makes no progress for this long ends the connection.
+    /// A handshake or a pong that cannot be written for this long ends the connection.
     pub write_wait_max: Duration,
     /// The interval between pings on a connection.
     pub ping_interval: Duration,

@@ -1,8 +1,9 @@
 //! Outbound connections: one thread per peer and lane dials, performs the handshake, and writes
 //! queued messages.
 //!
-//! A second thread reads the reverse direction, which carries only pongs. It measures the round
-//! trip and detects a closed connection at once, before the writer loses a message to it.
+//! A second thread reads the reverse direction, which carries only pongs and receipts. It measures
+//! the round trip, detects a closed connection at once, before the writer loses a message to it,
+//! and alone decides that a connection is [dead](crate::liveness).
 
 use std::{
     collections::VecDeque,
@@ -17,11 +18,11 @@ use std::{
 };
 
 use quorate_node::Admission;
-use quorate_raft::NodeId;
+use quorate_raft::{Mono, NodeId};
 use tracing::{debug, info, warn};
 
 use crate::{
-    Lane, PeerEvent,
+    Lane, LinkLiveness, PeerEvent,
     address::{Security, connect, host_of, place},
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, HandshakeResult, Hello, PROTOCOL_VERSION, Welcome},
@@ -189,6 +190,8 @@ fn dial_with(
     let welcome = welcomed(&stream, &mut receiver, limits.handshake_wait)?;
     check(shared, node, &welcome)?;
     socket.set_read_timeout(Some(limits.idle_wait_max)).map_err(DialError::Introduce)?;
+    // On a thin link, full buffers can block a write for long while the peer is receiving.
+    socket.set_write_timeout(None).map_err(DialError::Introduce)?;
     receiver.limit(limits.frame_bytes_max);
     Ok((stream, receiver))
 }
@@ -283,7 +286,11 @@ fn watch(
         if let Err(error) = read_pongs(&shared, &peer, lane, &stream, receiver) {
             debug!(address = peer.address(), %lane, %error, "peer closed its side");
         }
-        peer.connection(lane).queue.close();
+        let connection = peer.connection(lane);
+        *connection.liveness.lock() = None;
+        connection.queue.close();
+        // This ends a write that is blocked. The socket may be shut down already.
+        let _ = stream.socket().shutdown(Shutdown::Both);
     })
 }
 
@@ -296,16 +303,28 @@ fn read_pongs(
 ) -> io::Result<()> {
     let mut link = SlowLink::default();
     let slow = shared.config.limits.compressed_round_trip_min;
-    loop {
-        let frame = wire::read_frame(&mut stream, &mut receiver)?;
-        let Body::Pong(sent_ns) = wire::decode(&frame).map_err(io::Error::other)? else { continue };
-        let round_trip_ns = shared.now_ns().saturating_sub(sent_ns);
-        let is_slow = link.note(Duration::from_nanos(round_trip_ns), slow);
-        peer.connection(lane).is_slow.store(is_slow, Relaxed);
-        if lane == Lane::Urgent && sent_ns != NO_COMPRESSION_PONG {
-            peer.counters.round_trips.lock().note(round_trip_ns);
+    let connection = peer.connection(lane);
+    let mut now = Mono(shared.now_ns());
+    let mut liveness = LinkLiveness::new(now, shared.config.limits.idle_wait_max);
+    while !liveness.is_dead(now) {
+        *connection.liveness.lock() = Some(liveness);
+        // The socket's timeout ends this read when the connection would be dead.
+        wire::read_some(&mut stream, &mut receiver)?;
+        now = Mono(shared.now_ns());
+        liveness.note_receipt(now);
+        while let Some(frame) = receiver.next_frame().map_err(io::Error::other)? {
+            let body = wire::decode(&frame).map_err(io::Error::other)?;
+            let Body::Pong(sent_ns) = body else { continue };
+            liveness.note_pong(now, Mono(sent_ns));
+            let round_trip_ns = now.since(Mono(sent_ns));
+            let is_slow = link.note(Duration::from_nanos(round_trip_ns), slow);
+            connection.is_slow.store(is_slow, Relaxed);
+            if lane == Lane::Urgent && sent_ns != NO_COMPRESSION_PONG {
+                peer.counters.round_trips.lock().note(round_trip_ns);
+            }
         }
     }
+    Err(io::ErrorKind::TimedOut.into())
 }
 
 /// Writes queued messages in batches until the queue is closed or the stream breaks.

@@ -96,6 +96,9 @@ fn message(opening: &str, value: &impl Serialize) -> Vec<u8> {
 /// The response to a request that needs no reply.
 pub(crate) const TAKEN: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
 
+/// The interim response that says that a request is still arriving.
+pub(crate) const RECEIPT: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
+
 /// The name of a body, as in the Raft paper where it has one.
 pub(crate) fn name(body: &Body) -> &'static str {
     match body {

@@ -24,6 +24,8 @@
 //!   closed. Such clients hold no slot that a member needs, and their log lines are rate-limited.
 //! - A frame's announced length reserves no memory. Buffers grow with the bytes received, and
 //!   shrink again.
+//! - A connection lives for as long as bytes arrive at its other end, however large a frame is and
+//!   however thin the link.
 //! - A returning member is dialled at once, because its inbound connection ends the back-off. The
 //!   end of a peer's process is detected within milliseconds.
 //!
@@ -51,6 +53,7 @@ mod inquiry;
 mod joined_stores;
 #[cfg(feature = "tls")]
 mod layered;
+mod liveness;
 pub mod outgoing;
 mod peer_connection;
 mod quality;
@@ -80,9 +83,10 @@ pub use config::{Config, Limits};
 pub use handshake::Lane;
 pub use inquiry::{Damaged, InquiryError, ROSTER_BYTES_MAX, inquire};
 pub use joined_stores::{STORE_QUESTION_BYTES_MAX, ask_member, is_store_node, store_node};
+pub use liveness::{LinkLiveness, ReceiptTimer};
 pub use queue::SendError;
 use quorate_node::{Admission, PeerInfo, PeerMessage};
-use quorate_raft::{GroupId, NodeId};
+use quorate_raft::{GroupId, Mono, NodeId};
 pub use quorate_socket::{canonical_address, listen_tcp};
 pub use refusals::RefusalCount;
 pub use stats::PeerStats;
@@ -312,6 +316,21 @@ impl Transport {
         lost.extend(peer.connection(lane).send_all(batch, &peer.counters));
         Counters::add(&peer.counters.send_failures, lost.len());
         lost
+    }
+
+    /// Whether data that was given to the bulk lane `age` ago may still be on its way to `to`, over
+    /// a connection that is alive. To send it again would only make the link slower.
+    pub fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        let age_ns = age.as_nanos().try_into().unwrap_or(u64::MAX);
+        let sent_at = Mono(self.shared.now_ns().saturating_sub(age_ns));
+        let link = self.shared.peer(to).and_then(|it| *it.connection(Lane::Bulk).liveness.lock());
+        link.is_some_and(|link| link.is_in_transit(sent_at))
+    }
+
+    /// Whether bulk data has been arriving from `from` for seconds, and more waits behind it.
+    pub fn is_receiving(&self, from: NodeId) -> bool {
+        let timer = self.shared.peer(from).and_then(|peer| *peer.bulk_receipts.lock());
+        timer.is_some_and(|timer| timer.is_receiving(Mono(self.shared.now_ns())))
     }
 
     /// The traffic counters for each peer.

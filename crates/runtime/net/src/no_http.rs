@@ -12,6 +12,7 @@ pub(crate) enum Side {
 }
 
 pub(crate) const TAKEN: &[u8] = b"";
+pub(crate) const RECEIPT: &[u8] = b"";
 
 pub(crate) fn begins(_: &[u8]) -> bool {
     false

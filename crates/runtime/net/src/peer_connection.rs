@@ -23,7 +23,7 @@ use quorate_node::PeerMessage;
 use quorate_raft::GroupId;
 
 use crate::{
-    Limits, SendError,
+    Limits, LinkLiveness, SendError,
     dictionary::Learner,
     outgoing::Outgoing,
     queue::Queue,
@@ -60,6 +60,8 @@ pub(crate) struct PeerConnection {
     writer: Mutex<Writer>,
     /// Set by the pong reader, and read by the writer before it encodes.
     pub(crate) is_slow: AtomicBool,
+    /// The pong reader's view of the connection; `None` while there is none.
+    pub(crate) liveness: Mutex<Option<LinkLiveness>>,
 }
 
 impl PeerConnection {
@@ -79,6 +81,7 @@ impl PeerConnection {
             queue: Queue::new(limits.queue_messages_max, limits.queue_bytes_max),
             writer: Mutex::new(Writer { stream: None, outgoing }),
             is_slow: limits.compressed_round_trip_min.is_zero().into(),
+            liveness: Mutex::default(),
         }
     }
 

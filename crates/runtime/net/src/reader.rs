@@ -22,11 +22,11 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_raft::NodeId;
+use quorate_raft::{Mono, NodeId};
 use tracing::{debug, warn};
 
 use crate::{
-    Lane, PeerEvent,
+    Lane, PeerEvent, ReceiptTimer,
     dictionary::Unpacker,
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, Hello},
@@ -53,7 +53,10 @@ pub(crate) struct Reader {
     number: u64,
     address: Option<SocketAddr>,
     /// When the peer's certificate was last checked.
-    checked_at: Instant,
+    checked_at: Mono,
+    receipts: ReceiptTimer,
+    /// The last read calls for a receipt, unless it has brought a ping.
+    owes_receipt: bool,
 }
 
 /// The readers whose threads are lent, each with the time when that began. A connection has at most
@@ -96,6 +99,7 @@ pub(crate) fn relieve(shared: &Arc<Shared>, patience: Duration) {
 
 impl Reader {
     pub(crate) fn new(
+        shared: &Shared,
         stream: PeerStream,
         receiver: Receiver,
         hello: &Hello,
@@ -104,6 +108,7 @@ impl Reader {
         address: Option<SocketAddr>,
     ) -> Box<Self> {
         let answers = Outgoing::new(HANDSHAKE_BYTES_MAX);
+        let now = Mono(shared.now_ns());
         Box::new(Self {
             answers: if receiver.is_http() { answers.answering_over_http() } else { answers },
             stream,
@@ -114,7 +119,9 @@ impl Reader {
             peer,
             number,
             address,
-            checked_at: Instant::now(),
+            checked_at: now,
+            receipts: ReceiptTimer::new(now, shared.config.limits.ping_interval),
+            owes_receipt: false,
         })
     }
 
@@ -164,10 +171,12 @@ impl Reader {
         let count = wire::read_some(&mut &self.stream, &mut self.receiver)?;
         // A connection can outlive the validity of its handshake. Without this check, a revoked
         // peer would be heard for as long as it stays connected.
-        if self.checked_at.elapsed() >= shared.config.limits.ping_interval {
+        let now = Mono(shared.now_ns());
+        if Duration::from_nanos(now.since(self.checked_at)) >= shared.config.limits.ping_interval {
             shared.check_not_revoked(&self.stream, self.from)?;
-            self.checked_at = Instant::now();
+            self.checked_at = now;
         }
+        self.owes_receipt = self.receipts.note_bytes(now);
         Counters::add(&self.peer.counters.received_bytes, count);
         Ok(count < room && !self.stream.has_buffered_input())
     }
@@ -175,7 +184,7 @@ impl Reader {
     /// Delivers the message of each complete frame, and queues the pongs. A frame that cannot be
     /// read is an error that closes the connection; Raft recovers from the lost messages.
     fn deliver_frames(&mut self, shared: &Shared) -> io::Result<()> {
-        let Self { receiver, unpacker, answers, from, lane, peer, .. } = self;
+        let Self { receiver, unpacker, answers, from, lane, peer, receipts, .. } = self;
         let unreadable = |error| {
             Counters::add(&peer.counters.receive_failures, 1);
             shared.count_refusal("unreadable_frame", Some(*from));
@@ -196,8 +205,11 @@ impl Reader {
                 Body::Message(message) => PeerEvent::Message(message),
                 Body::Store(packet) => PeerEvent::Store(packet),
                 Body::Ping(sent_ns) => {
-                    if *lane == Lane::Urgent {
-                        peer.counters.arrivals.lock().note(shared.now_ns());
+                    let now = Mono(shared.now_ns());
+                    receipts.note_ping(now);
+                    match lane {
+                        Lane::Urgent => peer.counters.arrivals.lock().note(now.0),
+                        Lane::Bulk => *peer.bulk_receipts.lock() = Some(*receipts),
                     }
                     wire::encode(&Body::Pong(sent_ns), answers).map_err(wire::too_large)?;
                     if !cfg!(feature = "zstd") {
@@ -216,7 +228,23 @@ impl Reader {
                 answers.put_rest(Bytes::from_static(http::TAKEN));
             }
         }
-        Ok(())
+        if self.owes_receipt { self.queue_receipt() } else { Ok(()) }
+    }
+
+    /// Tells the peer that bytes arrive, unless another answer does.
+    fn queue_receipt(&mut self) -> io::Result<()> {
+        if self.lane == Lane::Bulk {
+            *self.peer.bulk_receipts.lock() = Some(self.receipts);
+        }
+        if self.answers.bytes() > 0 {
+            return Ok(());
+        }
+        if self.answers.http().is_some() {
+            self.answers.put_rest(Bytes::from_static(http::RECEIPT));
+            return Ok(());
+        }
+        // Every release skips a ping from this side, and takes its bytes for a sign of life.
+        wire::encode(&Body::Ping(0), &mut self.answers).map_err(wire::too_large)
     }
 
     /// Writes the pongs and HTTP responses that are due.

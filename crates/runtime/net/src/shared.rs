@@ -18,7 +18,7 @@ use quorate_raft::NodeId;
 use socket2::Socket;
 
 use crate::{
-    Config, Damaged, Lane, Limits, PeerEvent,
+    Config, Damaged, Lane, Limits, PeerEvent, ReceiptTimer,
     address::Security,
     dictionary::Learner,
     handshake::Hello,
@@ -104,6 +104,8 @@ pub(crate) struct Peer {
     refuses: AtomicBool,
     /// `PeerEvent::Gone` has been reported.
     is_gone_told: AtomicBool,
+    /// The timer of its inbound bulk connection, as of the last receipt or pong.
+    pub(crate) bulk_receipts: Mutex<Option<ReceiptTimer>>,
     /// Its newest inbound connection on each lane.
     inward: Mutex<BTreeMap<Lane, (u64, Arc<Socket>)>>,
 }
@@ -119,7 +121,18 @@ impl Peer {
         let refuses = AtomicBool::new(false);
         let is_gone_told = AtomicBool::new(false);
         let address = RwLock::new(address);
-        Self { address, counters, retired, urgent, bulk, refuses, is_gone_told, inward }
+        let bulk_receipts = Mutex::default();
+        Self {
+            address,
+            counters,
+            retired,
+            urgent,
+            bulk,
+            refuses,
+            is_gone_told,
+            bulk_receipts,
+            inward,
+        }
     }
 
     /// Its address, `host:port`.

@@ -38,7 +38,8 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "http", derive(Serialize, Deserialize))]
 pub enum Body {
-    /// A keep-alive, with the sender's own clock; answered by `Pong`.
+    /// A keep-alive, with the sender's own clock; answered by `Pong`. From the accepting end it is
+    /// a [receipt](crate::ReceiptTimer), which is not answered.
     Ping(u64),
     /// The number of a `Ping`, sent back.
     Pong(u64),
@@ -79,17 +80,8 @@ pub(crate) fn read_some(stream: &mut impl Read, receiver: &mut Receiver) -> io::
     }
 }
 
-/// Reads until a frame is complete.
-pub(crate) fn read_frame(stream: &mut impl Read, receiver: &mut Receiver) -> io::Result<Bytes> {
-    loop {
-        if let Some(frame) = receiver.next_frame().map_err(io::Error::other)? {
-            return Ok(frame);
-        }
-        read_some(stream, receiver)?;
-    }
-}
-
-/// As [`read_frame`], but times out after `patience` in total, however slowly bytes trickle in.
+/// Reads until a frame is complete. Times out after `patience` in total, however slowly bytes
+/// trickle in.
 pub(crate) fn read_frame_within(
     mut stream: &PeerStream,
     receiver: &mut Receiver,

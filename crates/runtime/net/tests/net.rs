@@ -10,6 +10,9 @@ mod messages;
 #[path = "net/store_packets.rs"]
 mod store_packets;
 #[cfg(test)]
+#[path = "net/thin_link.rs"]
+mod thin_link;
+#[cfg(test)]
 #[path = "net/transport.rs"]
 mod transport;
 #[cfg(test)]

@@ -59,6 +59,14 @@ impl Peers for PeerSockets {
         true
     }
 
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        self.transport.get().is_some_and(|transport| transport.is_in_transit(to, age))
+    }
+
+    fn is_receiving(&self, from: NodeId) -> bool {
+        self.transport.get().is_some_and(|transport| transport.is_receiving(from))
+    }
+
     fn relieve_readers(&self, patience: Duration) {
         if let Some(transport) = self.transport.get() {
             transport.relieve_readers(patience);
@@ -79,6 +87,14 @@ impl StorePeers for PeerSockets {
         self.transport
             .get()
             .is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
+    }
+
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        Peers::is_in_transit(self, to, age)
+    }
+
+    fn is_receiving(&self, from: NodeId) -> bool {
+        Peers::is_receiving(self, from)
     }
 
     fn meet_members(&self, members: &BTreeMap<NodeId, String>) {

@@ -59,6 +59,20 @@ pub trait Peers: fmt::Debug + Send + Sync {
     fn relieve_readers(&self, patience: Duration) {
         let _ = patience;
     }
+
+    /// Whether bulk data that was sent `age` ago may still be on its way to `to`, over a connection
+    /// that is alive. It is then neither lost nor late. A transport that cannot tell says no.
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        let _ = (to, age);
+        false
+    }
+
+    /// Whether bulk data has been arriving from `from` for a while, and more waits behind it. The
+    /// sender is then not silent. A transport that cannot tell says no.
+    fn is_receiving(&self, from: NodeId) -> bool {
+        let _ = from;
+        false
+    }
 }
 
 /// Background work outside the loops: short, or on a thread of its own.

@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{
     bugs::Bug,
-    env::{Activity, ActivityGuard, PeerFault, nanoseconds},
+    env::{Activity, ActivityGuard, PeerFault, Peers, nanoseconds},
 };
 
 /// The largest ratio of a snapshot's file to its keys and values. Each pair and each chunk adds
@@ -148,6 +148,16 @@ impl Receiver {
         };
         if let Err(error) = file.discard() {
             tracing::warn!(%error, "failed to remove an unneeded snapshot; it stays until the next one");
+        }
+    }
+
+    /// Counts the bytes that are arriving from the sender as a sign of life, since its next chunk
+    /// is among them or behind them.
+    pub(crate) fn note_link(&mut self, peers: &dyn Peers, now: Mono) {
+        if let Self::Receiving { head, heard_at, .. } = self
+            && peers.is_receiving(head.from)
+        {
+            *heard_at = now;
         }
     }
 

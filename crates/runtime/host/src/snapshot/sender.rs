@@ -74,6 +74,9 @@ pub(crate) struct Sender {
     heard_at: Mono,
     /// When the transfer last made progress.
     progressed_at: Mono,
+    /// When the last chunk or query was sent.
+    sent_at: Mono,
+    ticked_at: Mono,
     counted: ActivityGuard,
 }
 
@@ -127,6 +130,8 @@ impl Sender {
             read_at: now,
             heard_at: now,
             progressed_at: now,
+            sent_at: now,
+            ticked_at: now,
             counted: ActivityGuard::begin(
                 Activity::Sending(order.to),
                 &replica.env().observer,
@@ -232,6 +237,12 @@ impl Sender {
     /// Resends the chunks in flight after a silence.
     pub(crate) fn tick(&mut self, replica: &impl Owner) -> Outcome {
         let now = replica.env().clock.now();
+        let passed_ns = now.since(std::mem::replace(&mut self.ticked_at, now));
+        if self.waits_for_link(replica, now) {
+            // The time on the link is no silence, or a chunk could be too large for a thin one.
+            self.heard_at = self.heard_at.after(passed_ns).min(now);
+            self.progressed_at = self.progressed_at.after(passed_ns).min(now);
+        }
         let lasted = now.since(self.progressed_at);
         anyhow::ensure!(lasted < nanoseconds(GIVE_UP_AFTER), "there is no progress");
         if now.since(self.heard_at) < self.pace.wait_ns() {
@@ -244,6 +255,14 @@ impl Sender {
         }
         self.send_window(replica);
         Ok(TransferState::Active)
+    }
+
+    /// Whether the last message, or the list of pieces that answers it, is still on the link.
+    fn waits_for_link(&self, replica: &impl Owner, now: Mono) -> bool {
+        let peers = &replica.env().peers;
+        let awaits_names = matches!(self.base_exchange, BaseExchange::Awaiting(..));
+        peers.is_in_transit(self.order.to, Duration::from_nanos(now.since(self.sent_at)))
+            || (awaits_names && peers.is_receiving(self.order.to))
     }
 
     /// How many chunks may be in flight. The first goes alone, so a receiver that gets a later
@@ -267,6 +286,7 @@ impl Sender {
             let ask = PeerMessage::SnapshotAsk { group, transfer, part, piece_bytes };
             // A lost query is resent after a silence.
             replica.env().peers.send(self.order.to, ask);
+            self.sent_at = now;
         }
         while self.next < self.acked + self.window() {
             let nth = usize::try_from(self.next - self.acked).unwrap_or(usize::MAX);
@@ -277,6 +297,7 @@ impl Sender {
             if self.next == self.acked {
                 self.heard_at = now;
             }
+            self.sent_at = now;
             self.next += 1;
             if self.next > self.furthest {
                 self.furthest = self.next;
@@ -397,6 +418,42 @@ mod tests {
             Snapshots::tick(replica);
             process.env.jobs.begin();
             assert_eq!(!arrived(&process).is_empty(), goes_on);
+        }
+    }
+
+    #[test]
+    fn chunk_in_transit_is_neither_resent_nor_given_up() {
+        let process = Process::new();
+        let replica = &process.replica;
+        begin(replica, TWO, &watched(replica));
+        process.env.jobs.begin();
+        assert_eq!(arrived(&process).len(), 1);
+        let resent_after = |time| {
+            process.pass(time);
+            Snapshots::tick(replica);
+            arrived(&process).len()
+        };
+        process.env.wire.is_in_transit.store(true, SeqCst);
+        assert_eq!(resent_after(GIVE_UP_AFTER), 0);
+        process.env.wire.is_in_transit.store(false, SeqCst);
+        assert_eq!(resent_after(RESEND_AFTER / 2), 0, "the receiver has yet to write it");
+        assert_eq!(resent_after(RESEND_AFTER / 2), 1);
+        assert_eq!(resent_after(GIVE_UP_AFTER), 0, "it is given up");
+    }
+
+    #[test]
+    fn query_is_not_repeated_while_its_answer_arrives() {
+        let process = Process::new();
+        let replica = &process.replica;
+        begin(replica, TWO, &watched(replica));
+        process.env.jobs.begin();
+        Snapshots::take_ack(replica, TWO, TRANSFER, SnapshotProgress::Expect(1));
+        process.sent();
+        for (is_receiving, queries) in [(true, 0), (false, 1)] {
+            process.env.wire.is_receiving.store(is_receiving, SeqCst);
+            process.pass(GIVE_UP_AFTER / 2);
+            Snapshots::tick(replica);
+            assert_eq!(process.sent().len(), queries);
         }
     }
 

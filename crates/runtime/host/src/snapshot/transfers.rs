@@ -22,7 +22,11 @@ use super::{
     receiver::{BaseQuery, ReceivedChunk, ReceivedSnapshot, Receiver},
     sender::{Outcome, Sender, TransferState},
 };
-use crate::{bugs::Bug, env::LOGGED_EVERY_NS, queue::BlockingQueue};
+use crate::{
+    bugs::Bug,
+    env::{LOGGED_EVERY_NS, Peers},
+    queue::BlockingQueue,
+};
 
 /// The most chunks of a group that wait to be written: a sender's largest window.
 const ARRIVED_MAX: usize = 16;
@@ -192,7 +196,7 @@ impl Snapshots {
         if replica.snapshots().unwanted.lock().is_some() {
             Self::remove_in_job(replica);
         }
-        if replica.snapshots().is_silent(replica.env().clock.now()) {
+        if replica.snapshots().is_silent(&*replica.env().peers, replica.env().clock.now()) {
             Self::give_up_in_job(replica);
         }
         let due = replica.snapshots().backoff.lock().take_due(replica.env().clock.now());
@@ -328,8 +332,11 @@ impl Snapshots {
 
     /// Whether the sender has been silent for so long that it has given up or is gone. It does not
     /// count as silent while a chunk is being written, however slow the disk is.
-    fn is_silent(&self, now: Mono) -> bool {
-        self.incoming.try_lock().is_some_and(|incoming| incoming.is_silent(now))
+    fn is_silent(&self, peers: &dyn Peers, now: Mono) -> bool {
+        self.incoming.try_lock().is_some_and(|mut incoming| {
+            incoming.note_link(peers, now);
+            incoming.is_silent(now)
+        })
     }
 
     /// Discards the partial snapshot of a silent sender.
@@ -592,7 +599,12 @@ mod tests {
         Snapshots::write_chunk(replica, &first_chunk(replica, 5, 16));
         replica.host.tick();
         process.env.jobs.begin();
+        process.env.wire.is_receiving.store(true, Relaxed);
+        process.pass(GIVE_UP_AFTER);
+        replica.host.tick();
+        process.env.jobs.begin();
         assert!(replica.receives_snapshot() && incoming_file(&process).is_some());
+        process.env.wire.is_receiving.store(false, Relaxed);
         process.pass(GIVE_UP_AFTER);
         replica.host.tick();
         process.env.jobs.begin();

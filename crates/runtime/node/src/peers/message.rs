@@ -5,6 +5,9 @@ use quorate_raft::{GroupId, Message, SnapshotMeta, Term};
 
 use crate::log::Entry;
 
+/// The largest body of a service's message that counts as urgent, in bytes.
+const URGENT_BODY_BYTES_MAX: usize = 256 << 10;
+
 /// One message from a node to another.
 ///
 /// The transport may lose, delay and repeat messages; every message here tolerates that.
@@ -22,7 +25,7 @@ pub enum PeerMessage {
         message: Message<Vec<Entry>>,
     },
     /// Proposals for the leader, numbered without gaps from 0 in each (sender, incarnation, term),
-    /// so that a resend is never appended twice.
+    /// so that a resend is never appended twice. One without proposals only asks for an answer.
     Forward {
         /// The group.
         group: GroupId,
@@ -162,7 +165,7 @@ impl PeerMessage {
     }
 
     /// Whether it must not queue behind bulk data: elections, heartbeats, reads, acknowledgements
-    /// and leader-only calls.
+    /// and calls of services, unless those are so large that they would hold up the rest.
     pub fn is_urgent(&self) -> bool {
         match self {
             Self::Raft { message, .. } => match message {
@@ -180,11 +183,12 @@ impl PeerMessage {
             | Self::SnapshotChunk { .. }
             | Self::SnapshotAsk { .. }
             | Self::SnapshotHas { .. } => false,
+            Self::ServiceRequest { body, .. } | Self::ServiceReply { body, .. } => {
+                body.len() <= URGENT_BODY_BYTES_MAX
+            }
             Self::Alive
             | Self::ForwardAck { .. }
             | Self::ForwardRefused { .. }
-            | Self::ServiceRequest { .. }
-            | Self::ServiceReply { .. }
             | Self::SnapshotAck { .. } => true,
         }
     }
@@ -209,5 +213,17 @@ impl PeerMessage {
             | Self::SnapshotAsk { .. }
             | Self::SnapshotAck { .. } => 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_service_message_does_not_hold_up_heartbeats() {
+        let reply = |bytes| PeerMessage::ServiceReply { id: 1, body: vec![0; bytes].into() };
+        assert!(reply(URGENT_BODY_BYTES_MAX).is_urgent());
+        assert!(!reply(URGENT_BODY_BYTES_MAX + 1).is_urgent());
     }
 }

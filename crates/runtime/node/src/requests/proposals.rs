@@ -56,6 +56,8 @@ pub(crate) struct Proposals {
     furthest: u64,
     /// The last gap that was resent, so that repeated reports of one gap cause one resend.
     filled_gap: Option<u64>,
+    /// The next `Forward` is an empty one, which the leader answers with a gap if it lacks any.
+    is_probe_due: bool,
     answered: usize,
     bytes: u64,
     resend_at: Option<Mono>,
@@ -65,6 +67,9 @@ pub(crate) struct Proposals {
 
 /// The initial and the smallest window for forwarded payload, in bytes. Acknowledgements grow it.
 const WINDOW_BYTES: (u64, u64) = (1 << 20, 64 << 10);
+
+/// The most payload in flight that a timeout resends at once, in bytes. More may be merely slow.
+const BLIND_RESEND_BYTES_MAX: u64 = 64 << 10;
 
 /// Receives the sequence number and error of each failed proposal.
 pub(crate) type OnAnswer<'a> = &'a mut dyn FnMut(u64, ProposeError);
@@ -136,7 +141,7 @@ impl Proposals {
     }
 
     /// The next `Forward`: the number of its first proposal, and up to `bytes_max` bytes of
-    /// proposals. `None` while the send window is full.
+    /// proposals, or none in a probe. `None` while the send window is full.
     pub(crate) fn transmit(
         &mut self,
         now: Mono,
@@ -144,6 +149,10 @@ impl Proposals {
         bytes_max: u64,
     ) -> Option<(u64, Vec<Bytes>)> {
         let number = self.transmitted.max(self.base);
+        if self.is_probe_due {
+            self.is_probe_due = false;
+            return Some((number, Vec::new()));
+        }
         let window = self.pace.as_ref().map_or(u64::MAX, SendWindow::window);
         if self.bytes_on_the_way(number) >= window {
             return None;
@@ -185,10 +194,16 @@ impl Proposals {
         self.resend_at = Some(now.after(pace.wait_ns()));
     }
 
-    /// Handles a retransmission timeout: shrinks the window and resends the unacknowledged
-    /// proposals.
+    /// Handles a retransmission timeout: shrinks the window, and resends the unacknowledged
+    /// proposals if they are small. On a thin link, copies of large ones would delay all later
+    /// proposals, so a probe follows them and finds out whether they were lost.
     pub(crate) fn take_for_lost(&mut self, now: Mono) {
-        self.rewind();
+        if self.bytes_on_the_way(self.transmitted) > BLIND_RESEND_BYTES_MAX {
+            self.is_probe_due = true;
+            self.filled_gap = None;
+        } else {
+            self.rewind();
+        }
         if let Some(pace) = &mut self.pace {
             pace.lost();
             self.resend_at = Some(now.after(pace.wait_ns()));
@@ -376,6 +391,7 @@ impl Proposals {
     fn forget_numbers(&mut self) {
         (self.base, self.acked, self.transmitted, self.furthest) = (0, 0, 0, 0);
         self.filled_gap = None;
+        self.is_probe_due = false;
         self.resend_at = None;
         self.pace = None;
     }
@@ -435,6 +451,27 @@ mod tests {
     }
 
     #[test]
+    fn large_forward_is_resent_only_after_a_probe_finds_a_gap() {
+        for (bytes, is_probed) in [(64 << 10, false), ((64 << 10) + 1, true)] {
+            let mut proposals = Proposals::default();
+            let payload = Bytes::from(vec![7; bytes]);
+            proposals.push(Proposal { sequence: 1, payload, scope: ANYWHERE }, NOW);
+            proposals.admit(Term(2), 1, 1);
+            assert_eq!(transmitted(&mut proposals), Some((0, vec![7])));
+            // The resend may be lost too.
+            for _ in 0..2 {
+                proposals.take_for_lost(NOW);
+                if is_probed {
+                    assert_eq!(transmitted(&mut proposals), Some((1, vec![])));
+                    assert_eq!(transmitted(&mut proposals), None);
+                    proposals.ack(NOW, Term(2), 0, true);
+                }
+                assert_eq!(transmitted(&mut proposals), Some((0, vec![7])));
+            }
+        }
+    }
+
+    #[test]
     fn forwards_each_once_until_a_gap_is_reported() {
         let mut proposals = filled(1..5);
         proposals.admit(Term(2), 3, 100);
@@ -469,6 +506,8 @@ mod tests {
         for (at, again, next) in [(200, 6, 600), (600, 3, 1_400), (1_400, 2, 3_000)] {
             assert_eq!(proposals.resend_at(), Some(Mono(at)));
             proposals.take_for_lost(Mono(at));
+            assert_eq!(sent(&mut proposals), 1, "a probe");
+            proposals.ack(Mono(at), Term(2), 0, true);
             assert_eq!((sent(&mut proposals), proposals.resend_at()), (again, Some(Mono(next))));
         }
         proposals.ack(Mono(2_000), Term(2), 2, false);

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock, Weak},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -132,6 +133,16 @@ impl StoreNetwork for Links {
         };
         let packet = StorePacket { from: local.store().0, to: to.0, body: packet };
         self.peers.send_packet(member, lane, packet)
+    }
+
+    fn is_in_transit(&self, to: StoreId, age: Duration) -> bool {
+        let member = self.members.read().get(&to).copied();
+        member.is_some_and(|member| self.peers.is_in_transit(member, age))
+    }
+
+    fn is_receiving(&self, from: StoreId) -> bool {
+        let member = self.members.read().get(&from).copied();
+        member.is_some_and(|member| self.peers.is_receiving(member))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The ports that a store needs from its program. A server and a simulator implement them
 //! differently.
 
-use std::{any::Any, fmt, sync::Arc};
+use std::{any::Any, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_engine::{Staged, Table};
@@ -61,6 +61,20 @@ pub trait StoreNetwork: fmt::Debug + Send + Sync {
     /// Sends without waiting, and returns whether the packet was accepted. `to` is never this
     /// store.
     fn send(&self, to: StoreId, lane: PacketLane, packet: Bytes) -> bool;
+
+    /// Whether bulk data that was sent `age` ago may still be on its way to `to`, over a connection
+    /// that is alive. It is then neither lost nor late. A transport that cannot tell says no.
+    fn is_in_transit(&self, to: StoreId, age: Duration) -> bool {
+        let _ = (to, age);
+        false
+    }
+
+    /// Whether bulk data has been arriving from `from` for a while, and more waits behind it. The
+    /// sender is then not silent. A transport that cannot tell says no.
+    fn is_receiving(&self, from: StoreId) -> bool {
+        let _ = from;
+        false
+    }
 }
 
 /// Work outside the coordinator.

@@ -10,7 +10,8 @@
 //!                  <-------------   Done              writes the record and removes absorbed regions
 //! ```
 //!
-//! The sender repeats its last message until it is answered. A transfer does not survive a restart.
+//! The sender repeats its last message until it is answered, but not while that is still on the
+//! link. A transfer does not survive a restart.
 
 mod install;
 mod pace;
@@ -25,7 +26,7 @@ use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 pub(crate) use self::reader::{RangeReader, put_pair, take_pair};
 use self::{receiver::Incoming, sender::Outgoing};
-use crate::RegionStore;
+use crate::{RegionStore, coordinator::nanos};
 
 /// The snapshots that a store sends and receives.
 #[derive(Debug, Default)]
@@ -64,7 +65,14 @@ impl Transfers {
 impl RegionStore {
     pub(crate) fn tick_transfers(&mut self) {
         let now = self.now;
-        self.transfers.incoming.retain(|_, transfer| transfer.deadline > now);
+        let renewed = now.after(nanos(self.config.transfer_timeout));
+        self.transfers.incoming.retain(|(from, _), transfer| {
+            // The next chunk is among the bytes that are arriving, or behind them.
+            if self.env.network.is_receiving(*from) {
+                transfer.deadline = renewed;
+            }
+            transfer.deadline > now
+        });
         self.tick_senders();
     }
 

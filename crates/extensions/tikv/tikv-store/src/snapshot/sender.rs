@@ -3,7 +3,7 @@
 //! A leader sends one to a replica that is absent or behind its log. A replica without a leader
 //! sends one to an absent voter too: a store that missed a split could otherwise never vote.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use quorate_node::NodeEvent;
 use quorate_probe::rare;
@@ -12,7 +12,7 @@ use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use super::RangeReader;
 use crate::{
-    JobKind, RegionStore,
+    JobKind, RegionStore, StoreNetwork,
     coordinator::{Health, nanos},
     disk::ranges_of,
     wire::{Chunk, SnapshotOffer, SnapshotReply, StoreMessage},
@@ -29,6 +29,21 @@ pub(super) struct Outgoing {
     sent: (u64, StoreMessage),
     resend_at: Mono,
     deadline: Mono,
+    /// When the last chunk left, and when it was last seen on the link; `None` once it has arrived.
+    transit: Option<(Mono, Mono)>,
+}
+
+impl Outgoing {
+    /// Stops the timers while the last chunk is on the link, or a chunk could be too large for a
+    /// thin one.
+    fn wait_for_link(&mut self, network: &dyn StoreNetwork, now: Mono) {
+        let Some((sent_at, seen_at)) = self.transit.take() else { return };
+        if network.is_in_transit(self.to.store(), Duration::from_nanos(now.since(sent_at))) {
+            self.transit = Some((sent_at, now));
+            self.resend_at = self.resend_at.after(now.since(seen_at));
+            self.deadline = self.deadline.after(now.since(seen_at));
+        }
+    }
 }
 
 impl RegionStore {
@@ -52,10 +67,15 @@ impl RegionStore {
     pub(super) fn tick_senders(&mut self) {
         let now = self.now;
         let resend_at = now.after(nanos(self.config.election_timeout));
-        self.transfers.outgoing.retain(|_, transfer| transfer.deadline > now);
+        self.transfers.outgoing.retain(|_, transfer| {
+            transfer.wait_for_link(&*self.env.network, now);
+            transfer.deadline > now
+        });
         for transfer in self.transfers.outgoing.values_mut() {
             if transfer.reader.is_some() && transfer.resend_at <= now {
                 transfer.resend_at = resend_at;
+                // An offer takes the urgent lane.
+                transfer.transit = (transfer.sent.0 > 0).then_some((now, now));
                 self.outbox.push(transfer.to.store(), transfer.sent.1.clone());
             }
         }
@@ -111,6 +131,7 @@ impl RegionStore {
             // An offer needs no disk: a store that does not answer it must not hold a slot for
             // long.
             deadline: self.now.after(2 * nanos(self.config.election_timeout)),
+            transit: None,
         };
         self.transfers.outgoing.insert(transfer, outgoing);
     }
@@ -161,6 +182,7 @@ impl RegionStore {
             self.outbox.push(outgoing.to.store(), message.clone());
         }
         (outgoing.reader, outgoing.sent) = (Some(reader), (number, message));
+        outgoing.transit = delay.is_none().then_some((self.now, self.now));
         outgoing.resend_at = delay.unwrap_or(self.now.after(nanos(self.config.election_timeout)));
     }
 

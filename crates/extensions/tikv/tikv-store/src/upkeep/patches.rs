@@ -9,6 +9,7 @@
 use std::{
     ops::{Bound, ControlFlow},
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
@@ -29,6 +30,9 @@ use crate::{
 pub const RECOVERY_FEATURE_LEVEL: u8 = 5;
 /// The most patches that a store reads at a time, and that a replica asks for at a time.
 const PATCH_JOBS_MAX: usize = 8;
+/// No patch is sent over a link that is this far behind. Each sweep asks again, and the answers
+/// would pile up.
+const PATCH_BACKLOG_MAX: Duration = Duration::from_secs(3);
 /// A leader pauses writes for the first number of election timeouts, and then admits them for the
 /// second.
 const PAUSE_TIMEOUTS: (u64, u64) = (3, 30);
@@ -108,7 +112,8 @@ impl RegionStore {
 
     /// Sends the first part of a span that this store can read.
     pub(crate) fn serve_patch(&mut self, to: StoreId, wanted: &RegionSpan) {
-        let has_room = self.upkeep.patch_jobs < PATCH_JOBS_MAX;
+        let has_room = self.upkeep.patch_jobs < PATCH_JOBS_MAX
+            && !self.env.network.is_in_transit(to, PATCH_BACKLOG_MAX);
         let Some(replica) = self.replicas.get(wanted.region).filter(|_| has_room) else { return };
         let start = replica.descriptor.start.clone();
         let end = replica.descriptor.end.clone();

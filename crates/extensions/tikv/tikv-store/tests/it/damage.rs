@@ -1,7 +1,7 @@
 //! Flipped bits in several replicas: the last intact copy is kept, and the replicas repair each
 //! other.
 
-use std::sync::mpsc;
+use std::sync::{atomic::Ordering::Relaxed, mpsc};
 
 use quorate_engine::Table;
 use quorate_tikv_region::StoreId;
@@ -92,6 +92,17 @@ fn replicas_repair_each_other_under_writes() {
         is_whole(rig)
     });
     assert!((1..=3).any(|id| rig.handle(id).stats().ranges_patched > 0));
+}
+
+#[test]
+fn patches_wait_while_their_link_is_busy() {
+    let mut rig = damaged_at(&[5, 15, 25]);
+    rig.running.values().for_each(|it| it.ports.is_link_busy.store(true, Relaxed));
+    assert_eq!([1, 2, 3].map(|id| unreadable(&rig, id)), [[5], [15], [25]]);
+    rig.run(5_000);
+    assert_eq!([1, 2, 3].map(|id| rig.handle(id).stats().ranges_patched), [0; 3]);
+    rig.running.values().for_each(|it| it.ports.is_link_busy.store(false, Relaxed));
+    rig.until(is_whole);
 }
 
 #[test]

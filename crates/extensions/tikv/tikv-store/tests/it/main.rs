@@ -13,6 +13,7 @@ mod pressure;
 mod recordings;
 mod recovery;
 mod rig;
+mod scarcity;
 mod seeds;
 mod threads;
 mod upkeep;

@@ -34,6 +34,8 @@ pub(crate) struct Ports {
     pub(crate) events: Mutex<Vec<StoreEvent>>,
     /// No flush runs, while the log keeps its speed.
     pub(crate) holds_flushes: AtomicBool,
+    /// Bulk data is on its way over all links of this store, in both directions.
+    pub(crate) is_link_busy: AtomicBool,
     jobs: Mutex<Vec<(JobKind, StoreJob)>>,
 }
 
@@ -54,6 +56,14 @@ impl StoreNetwork for Ports {
     fn send(&self, to: StoreId, _: PacketLane, packet: Bytes) -> bool {
         self.packets.lock().push((to, packet));
         true
+    }
+
+    fn is_in_transit(&self, _: StoreId, _: Duration) -> bool {
+        self.is_link_busy.load(Relaxed)
+    }
+
+    fn is_receiving(&self, _: StoreId) -> bool {
+        self.is_link_busy.load(Relaxed)
     }
 }
 
