@@ -70,7 +70,7 @@ def incidents(program: Path, policy: str, seed: int) -> dict[str, float]:
         seconds[NO_FAULT] = round(sum(failed) / CALLS_PER_SECOND, 1)
         if policy in WATCHDOGS:
             threading.Thread(target=watch, args=(cluster, failed, WATCHDOGS[policy], ended), daemon=True).start()
-        # A full disk comes last, since its alarm outlasts it.
+        # A full disk comes last, since it is never emptied.
         for fault in [*draw.sample(SLOWDOWNS, len(SLOWDOWNS)), FULL_DISK]:
             before = sum(failed)
             victim = inject(cluster, fault, draw)

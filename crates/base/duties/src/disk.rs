@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{HealthFinding, Severity, codes};
+use crate::{DiskState, HealthFinding, Severity, codes};
 
 /// The reserve of a large disk: one step of compaction, two flushes, and the logs' next segments.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
@@ -121,6 +121,15 @@ impl DiskRoom {
     /// The disk's fill level.
     pub fn level(&self) -> DiskLevel {
         DiskLevel::ALL.get(usize::from(self.level.load(Relaxed))).copied().unwrap_or_default()
+    }
+
+    /// The last measurement.
+    pub fn state(&self) -> DiskState {
+        DiskState {
+            level: self.level(),
+            free_bytes: self.free_bytes(),
+            reserve_bytes: self.reserve_bytes(),
+        }
     }
 
     /// The reserve; 0 if there is none.

@@ -17,6 +17,7 @@
 //! | [`codes`] | the core's finding codes, and the macro with which an extension declares its own |
 //! | `features` | the optional features, and which of them do not combine |
 //! | `disk` | the reserve of a disk, and when growth stops |
+//! | `room` | whether a member whose disk is full pauses, or goes on from its reserve |
 //! | `replacement` | when a damaged member may be replaced, and what becomes of its files |
 //! | `safety` | [`check_step`], which decides whether a replica may be added, removed or lost |
 //!
@@ -33,6 +34,7 @@ mod process;
 mod quorum;
 mod registry;
 mod replacement;
+mod room;
 mod safety;
 mod subsystem;
 mod task;
@@ -47,6 +49,7 @@ pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
 pub use quorum::{QuorumMember, QuorumView};
 pub use registry::SubsystemRegistry;
 pub use replacement::{keeps_replaced_files, may_replace_again};
+pub use room::{DiskState, FULL_DISKS_ALARM_ID, Headroom, PauseFacts};
 pub use safety::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
 pub use subsystem::{BackupPart, ClusterSetting, OwnedFile, SettingOrigin, SpaceUse, Subsystem};
 pub use task::BackgroundTask;

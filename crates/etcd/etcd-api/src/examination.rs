@@ -1,9 +1,12 @@
 //! The health of a member in any mode of consensus: the findings that a backend shows, the
 //! report that the member serves, and its answers to peers.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_duties::{
-    HealthFinding, HealthReport, ListedMember, ProcessHealth, QuorumMember, QuorumView,
+    FULL_DISKS_ALARM_ID, HealthFinding, HealthReport, ListedMember, ProcessHealth, QuorumMember,
+    QuorumView,
     Severity::{Critical, Note, Warning},
     codes::{
         members::{CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
@@ -38,6 +41,12 @@ pub fn answer_peer(backend: &impl DynBackend, metrics: &Metrics, question: &[u8]
         }
         _ => None,
     }
+}
+
+/// The codes of the findings in a peer's answer to [`REPORT_QUESTION`].
+pub fn reported_codes(answer: &[u8]) -> Option<BTreeSet<String>> {
+    let process: ProcessHealth = serde_json::from_slice(answer).ok()?;
+    Some(process.health.findings.into_iter().map(|it| it.code).collect())
 }
 
 /// The report of a member's process.
@@ -107,7 +116,11 @@ pub fn examine_key_space(
     report.check("refused peers", refused);
     let alarm = |alarm: &AlarmMember| {
         let id = alarm.member_id;
-        let name = member(id).map_or_else(|| format!("member {id:x}"), |it| it.name.clone());
+        let name = match member(id) {
+            Some(member) => member.name.clone(),
+            None if id == FULL_DISKS_ALARM_ID => "full disks: no majority has room".to_owned(),
+            None => format!("member {id:x}"),
+        };
         let code = if alarm.alarm() == AlarmType::Corrupt { &CORRUPT_ALARM } else { &QUOTA_ALARM };
         let kind = alarm.alarm().as_str_name();
         code.finding(Critical, format!("The alarm {kind} is raised for {name}."))

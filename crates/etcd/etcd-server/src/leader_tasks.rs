@@ -27,7 +27,7 @@ use crate::maintenance::{
 };
 use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::shared::{MachineInput, Shared, standby_seen};
-use crate::{leases, members, new_cluster, readiness};
+use crate::{leases, members, new_cluster, readiness, room};
 
 /// The disk space held for old views, in quotas, above which clients lose them. One whole state
 /// with the engine's overhead fits, unless keys and values are very small.
@@ -140,8 +140,11 @@ impl LeaderTasks {
 
     fn run(&mut self) {
         self.disk_monitor.tick(&self.shared, self.shared.host.log_busy_for());
-        self.leader_monitor.tick(&self.shared);
+        if !self.shared.replica.is_paused() {
+            self.leader_monitor.tick(&self.shared);
+        }
         self.shared.host.tick();
+        room::tick(&self.shared);
         readiness::tick(&self.shared);
         new_cluster::raise(&self.shared, Box::new(|_| ()));
         self.shared.auth_index.observe(&self.shared.state.reader.load());
@@ -209,7 +212,8 @@ impl LeaderTasks {
 
     /// Has the log shortened even if nothing is written any more.
     fn shorten_log_on_low_disk(&mut self) {
-        let is_low = self.shared.config.disk.keys.level() != DiskLevel::Ok;
+        let is_low = self.shared.config.disk.keys.level() != DiskLevel::Ok
+            && !self.shared.replica.holds_checkpoints();
         if !std::mem::replace(&mut self.was_disk_low, is_low) && is_low {
             self.shared.tell_machine(MachineInput::DiskLow);
         }

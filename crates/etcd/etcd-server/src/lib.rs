@@ -29,6 +29,7 @@
 //! | `upgrade`, `new_cluster` | the feature level |
 //! | `peer_calls` | serves calls between members |
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
+//! | `room` | full disks: which member pauses, and when the cluster refuses growth |
 //! | `initial_auth` | turns authentication on before the first client is served |
 //! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
 //! | `extensions` | stops a member whose data needs an extension that it lacks |
@@ -55,6 +56,7 @@ mod metrics;
 mod new_cluster;
 mod peer_calls;
 mod readiness;
+mod room;
 mod serve;
 mod shared;
 mod start;

@@ -13,6 +13,9 @@
 //! which covers an election, and is then refused. A member that has had a leader for that long is
 //! in a long transfer and refuses at once, so that clients try another member.
 //!
+//! A member that [pauses](crate::room) is not ready, and afterwards catches up in the same way. If it
+//! has served before, it still answers from its own state, as a member without a leader does.
+//!
 //! Source: etcd serves clients once its own publish request is applied (`server/embed/serve.go`,
 //! `server/etcdserver/server.go`).
 
@@ -33,13 +36,25 @@ use quorate_node::Scope;
 use crate::shared::Shared;
 use crate::{initial_auth, members, new_cluster};
 
+/// Why a member that has paused for its full disk is not ready.
+pub(crate) const PAUSED: &str = "its disk is full, so it takes no entries; use another member";
+
+/// Refuses a call that needs the other members while this one is paused.
+pub(crate) fn refuse_if_paused(shared: &Shared) -> Result<(), ServerError> {
+    #[cold]
+    fn refusal() -> ServerError {
+        ServerError::CatchingUp(PAUSED.to_owned())
+    }
+    if shared.readiness.is_closed() { Err(refusal()) } else { Ok(()) }
+}
+
 /// Resolves once the member serves clients.
 ///
 /// # Errors
 /// [`ServerError::CatchingUp`] when it does not in time; [`ServerError::TooManyRequests`] when
 /// too many requests wait already.
 pub(crate) async fn wait(shared: &Shared) -> Result<(), ServerError> {
-    if shared.readiness.serves() {
+    if shared.readiness.serves() || shared.readiness.is_closed_after_serving() {
         return Ok(());
     }
     if let Some(slot) = shared.readiness.enqueue(shared.host.clock.now())? {
@@ -55,7 +70,9 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
         return None;
     }
     let status = &shared.replica.status;
-    Some(if shared.replica.receives_snapshot() {
+    Some(if shared.readiness.is_closed() {
+        PAUSED.to_owned()
+    } else if shared.replica.receives_snapshot() {
         "it is receiving a snapshot".to_owned()
     } else if status.leader().is_some()
         && shared.readiness.has_caught_up()
@@ -95,13 +112,13 @@ pub(crate) fn begin(shared: &Arc<Shared>) {
 pub(crate) fn tick(shared: &Arc<Shared>) {
     let readiness = &shared.readiness;
     let now = shared.host.clock.now();
-    if readiness.serves() && readiness.has_caught_up() {
+    if readiness.is_closed() || (readiness.serves() && readiness.has_caught_up()) {
         return;
     }
     if readiness.pass_time(now, shared.replica.status.leader().is_some())
         && let Some(reason) = obstacle(shared)
     {
-        let seconds = Duration::from_nanos(now.since(readiness.started_at)).as_secs();
+        let seconds = Duration::from_nanos(now.since(*readiness.started_at.lock())).as_secs();
         tracing::warn!(seconds, reason, "still catching up; clients are not served");
     }
     advance(shared);

@@ -351,6 +351,7 @@ fn share(
     let lessor = Lessor::new(leases, checkpoint_seconds);
     Ok(Shared {
         feed,
+        room: Mutex::default(),
         standby_seen: crate::shared::standby_seen::StandbySeen::load(&host),
         host,
         replica: Arc::clone(replica),

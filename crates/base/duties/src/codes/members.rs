@@ -31,7 +31,7 @@ crate::finding_codes! {
 
     QUOTA_ALARM = "quota-alarm",
         "The alarm NOSPACE is raised. Puts are refused; reads and deletions continue.",
-        "If that member's disk is full, give it space. Otherwise see what takes the space with `quorate ctl du`, delete keys, and run `quorate ctl compaction REVISION`; or raise the quota with `quorate ctl settings set quota-backend-bytes SIZE`. The alarm clears automatically at 90 % of the quota. One that was raised by hand, or whose member restarted meanwhile, needs `quorate ctl alarm disarm`.";
+        "If disks are full, give them space. Otherwise see what takes the space with `quorate ctl du`, delete keys, and run `quorate ctl compaction REVISION`; or raise the quota with `quorate ctl settings set quota-backend-bytes SIZE`. The alarm clears automatically at 90 % of the quota. One that was raised by hand, or whose member restarted meanwhile, needs `quorate ctl alarm disarm`.";
 
     CORRUPT_ALARM = "corrupt-alarm",
         "The alarm CORRUPT is raised: the members' histories differ, and every change is refused.",

@@ -2,8 +2,12 @@
 
 crate::finding_codes! {
     DISK_FULL = "disk-full",
-        "A disk is down to its reserve. Writes that need space are refused; reads and deletions continue.",
+        "A disk is down to its reserve. Its process adds no more data. If the members with room are no majority, the cluster refuses writes that need space; reads and deletions continue.",
         "Give the disk more space, or delete data: etcd's keys with `quorate ctl del` and then `quorate ctl compaction`, regions' keys through TiKV's API. Writes resume automatically. --disk-reserve-bytes sets a smaller reserve.";
+
+    MEMBER_PAUSED = "member-paused",
+        "A member's disk is full, so it takes no entries, does not vote, and refuses writes and linearizable reads. The cluster survives one failure less.",
+        "Free space on that disk, or enlarge it: the member then catches up by itself. If the cluster's own data fills the disk and it cannot grow, delete keys and run `quorate ctl compaction` at another member. If the member still does not resume, replace it with `quorate ctl member replace`.";
 
     DISK_LOW = "disk-low",
         "A disk is close to its reserve.",

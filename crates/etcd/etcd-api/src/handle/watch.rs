@@ -506,6 +506,9 @@ where
         self.update_charge();
         let due = self.progress_due(cx);
         self.woken |= asked || due || self.slot.take(cx);
+        if let Some(reason) = self.slot.end.get() {
+            return Poll::Ready(Some(Err(ServerError::CatchingUp((*reason).to_owned()).into())));
+        }
         let reads_history = self.stream.as_ref().is_some_and(WatchStream::reads_history);
         if !reads_history {
             // The watch that waited for a turn may have been canceled.

@@ -132,6 +132,15 @@ impl Watches {
         self.wake(&woken);
     }
 
+    /// Ends every open stream with [`ServerError::CatchingUp`](crate::backend::ServerError) and
+    /// this reason, so that its client resumes at another member.
+    pub fn end_streams(&self, reason: &'static str) {
+        for slot in self.slots.lock().values() {
+            slot.end.get_or_init(|| reason);
+            slot.wake();
+        }
+    }
+
     /// The hub's statistics.
     pub fn stats(&self) -> WatchStats {
         self.hub.lock().stats()
@@ -188,7 +197,11 @@ impl fmt::Debug for Watches {
 
 /// Holds one pending wake-up for a stream, like a binary semaphore.
 #[derive(Debug, Default)]
-pub(crate) struct WakeSlot(Mutex<WakeState>);
+pub(crate) struct WakeSlot {
+    state: Mutex<WakeState>,
+    /// Why the stream must end, once it must.
+    pub(crate) end: std::sync::OnceLock<&'static str>,
+}
 
 #[derive(Debug, Default)]
 struct WakeState {
@@ -199,7 +212,7 @@ struct WakeState {
 impl WakeSlot {
     /// Stores a wake-up.
     fn wake(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.pending = true;
         if let Some(waker) = state.waker.take() {
             drop(state);
@@ -209,7 +222,7 @@ impl WakeSlot {
 
     /// Takes the pending wake-up, or registers the waker for the next.
     pub(crate) fn take(&self, cx: &Context<'_>) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if std::mem::take(&mut state.pending) {
             return true;
         }

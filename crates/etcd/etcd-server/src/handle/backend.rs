@@ -107,6 +107,7 @@ impl Backend for Handle {
         if self.is_witness() {
             return Err(ServerError::Witness);
         }
+        readiness::refuse_if_paused(&self.0)?;
         self.admit_command(command)?;
         self.check_room(command, 0)?;
         let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
@@ -138,6 +139,7 @@ impl Backend for Handle {
         if self.0.makes(Bug::ReadUnconfirmed) && self.0.replica.status.leads().is_some() {
             return Ok(());
         }
+        readiness::refuse_if_paused(&self.0)?;
         let slot = Slot::here();
         let begun = self.0.host.clock.now();
         let ask = || self.0.replica.read(Waiter::Task(Arc::clone(&slot)));
@@ -161,6 +163,7 @@ impl Backend for Handle {
         let is_joining = !members.contains(me) && !self.serves();
         let mut errors = self.0.replica.errors();
         errors.extend(diagnostics::disk_error(&self.0));
+        errors.extend(self.0.readiness.is_closed().then(|| readiness::PAUSED.to_owned()));
         errors.extend(diagnostics::damage_error(&self.0));
         errors.extend(self.0.account.iter().flat_map(|account| account.alarms()));
         Status {
@@ -462,8 +465,8 @@ impl Drop for GaugeGuard<'_> {
 impl Handle {
     /// Refuses a command that would grow the state beyond its quota, and raises the alarm that
     /// makes all members refuse such commands. `kept_bytes` are the bytes of old values that the
-    /// command rewrites. Also refuses one that would use the disk's reserve; the program that
-    /// measures the disk raises the alarm for that.
+    /// command rewrites. Also refuses one that would use the disk's reserve; the module `room`
+    /// decides about the alarm for that.
     ///
     /// Source: etcd `server/etcdserver/api/v3rpc/quota.go`.
     pub(super) fn check_room(&self, command: &Command, kept_bytes: u64) -> Result<(), ServerError> {

@@ -9,7 +9,10 @@ use quorate_duties::{
     SpaceUse, Subsystem, UnsafeStep, check_step,
     codes::{
         damage::FILE_DAMAGED,
-        members::{COMPACTION_FAILING, DISK_HANGS, ENTRIES_LOST, LOG_CONFLICT, UPGRADE_UNFINISHED},
+        members::{
+            CATCHING_UP, COMPACTION_FAILING, DISK_HANGS, ENTRIES_LOST, LOG_CONFLICT, NO_LEADER,
+            UPGRADE_UNFINISHED,
+        },
         space::SNAPSHOT_NO_ROOM,
     },
 };
@@ -81,6 +84,12 @@ impl Subsystem for KeySpace {
         let Some(handle) = self.0.upgrade().map(Handle) else { return };
         let Shared { config, metrics, replica, .. } = &*handle.0;
         examination::examine_key_space(&handle, metrics, None, report);
+        let paused = crate::room::finding(&handle.0);
+        if paused.is_some() {
+            // It ignores the leader, and does not catch up.
+            report.findings.retain(|it| it.code != NO_LEADER.name && it.code != CATCHING_UP.name);
+        }
+        report.check("room for entries", paused);
         let hangs = diagnostics::disk_error(&handle.0).map(|it| DISK_HANGS.finding(Critical, it));
         report.check("the log's disk", hangs);
         let refusal = replica.snapshot_without_room().map(|why| {

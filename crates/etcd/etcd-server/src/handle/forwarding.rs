@@ -38,6 +38,7 @@ impl Handle {
             if self.is_overtaken(call) {
                 return Err(ServerError::Refused(REMOVED_MEANWHILE.to_owned()));
             }
+            crate::readiness::refuse_if_paused(&self.0)?;
             let answer = self.ask_once(call, deadline).await;
             if answer != Answer::TryAgain {
                 return Ok(answer);

@@ -7,16 +7,19 @@ use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
 
 use super::Handle;
-use crate::members;
 use crate::members::{found_at, health_check, replacement, roster};
 use crate::peer_calls::dispatch;
 use crate::shared::connections;
+use crate::{members, room};
 
 impl Handle {
     /// Takes a peer's message. Blocks only while a snapshot chunk is written.
     pub fn take_peer_message(&self, from: NodeId, message: PeerMessage) {
         let shared = &self.0;
         if shared.account.as_ref().is_some_and(|account| !account.admits_message(from, &message)) {
+            return;
+        }
+        if shared.replica.is_paused() && message.group() == Some(shared.replica.group) {
             return;
         }
         match shared.host.take_peer_message(from, message) {
@@ -44,6 +47,7 @@ impl Handle {
     /// Reports that the connection to a peer was lost.
     pub fn peer_disconnected(&self, peer: NodeId) {
         connections::lost(&self.0, peer);
+        room::peer_lost(&self.0, peer);
         self.0.host.peer_disconnected(peer);
     }
 

@@ -29,7 +29,8 @@ use quorate_raft::{NodeId, Term};
 use super::inspection;
 use crate::leases::{renew, time_to_live, with_free_lessor};
 use crate::maintenance::corruption;
-use crate::messages::{Answer, Call};
+use crate::messages::{Answer, Call, RoomReport};
+use crate::room;
 use crate::shared::{CallGuard, Shared, send, standby_seen};
 
 /// The most times that a call waits for the lessor. After that the caller retries.
@@ -163,6 +164,11 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
         tracing::warn!(from = format!("{:x}", from.0), id, "unknown peer call");
         return;
     };
+    if let Call::Question(question) = &call
+        && let Some(report) = RoomReport::decode(question)
+    {
+        return room::take_report(shared, from, report);
+    }
     let server = Arc::clone(shared);
     let is_frequent = call.is_frequent();
     call.serve(shared, move |answer| {
@@ -172,7 +178,10 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
 }
 
 /// Takes a peer's answer.
-pub(crate) fn take_reply(shared: &Shared, from: NodeId, id: u64, body: Bytes) {
+pub(crate) fn take_reply(shared: &Arc<Shared>, from: NodeId, id: u64, body: Bytes) {
+    if room::take_reply(shared, from, id, &body) {
+        return;
+    }
     if let Some(account) = &shared.account
         && shared.calls.callee(id) != Some(from)
     {

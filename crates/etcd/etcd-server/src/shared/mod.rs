@@ -20,6 +20,7 @@ mod maintenance;
 mod newest_reader;
 mod proposal_trace;
 mod readiness_gate;
+pub(crate) mod room;
 pub(crate) mod standby_seen;
 
 pub(crate) use auth_index::AuthIndex;
@@ -96,6 +97,7 @@ pub(crate) struct Shared {
     /// no effect before.
     pub(crate) compaction_asked: Mutex<(i64, u64)>,
     pub(crate) space_alarm: Mutex<SpaceAlarm>,
+    pub(crate) room: Mutex<room::RoomState>,
     pub(crate) defragments: Defragments,
     /// The forecast time until the load is low; 0 without a forecast.
     pub(crate) trough_in_seconds: AtomicU64,

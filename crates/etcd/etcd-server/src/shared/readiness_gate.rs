@@ -30,11 +30,16 @@ type Wakeup = Arc<Slot<()>>;
 pub(crate) struct Readiness {
     /// Changes only under the lock of `starting`.
     serves: AtomicBool,
-    /// A linearizable read has completed since the start.
+    /// The member is paused, and cannot catch up. Changes only under the lock of `starting`.
+    is_closed: AtomicBool,
+    /// The member has served since its start.
+    has_served: AtomicBool,
+    /// A linearizable read has completed since the start, or since the last pause.
     pub(crate) has_caught_up: AtomicBool,
     /// The read, or the publication of this member's attributes, is under way.
     pub(crate) is_busy: AtomicBool,
-    pub(crate) started_at: Mono,
+    /// When the member started, or ended its last pause.
+    pub(crate) started_at: Mutex<Mono>,
     request_wait_ns: u64,
     starting: Mutex<Starting>,
 }
@@ -57,7 +62,9 @@ impl Readiness {
             serves: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
-            started_at: now,
+            is_closed: AtomicBool::new(false),
+            has_served: AtomicBool::new(false),
+            started_at: Mutex::new(now),
             request_wait_ns: nanoseconds(request_wait),
             starting: Mutex::default(),
         }
@@ -87,7 +94,7 @@ impl Readiness {
     pub(crate) fn enqueue(&self, now: Mono) -> Result<Option<Wakeup>, ServerError> {
         let mut starting = self.starting.lock();
         let led_ns = starting.leader_since.map_or(0, |since| now.since(since));
-        if self.serves() || led_ns >= self.request_wait_ns {
+        if self.serves() || self.is_closed() || led_ns >= self.request_wait_ns {
             return Ok(None);
         }
         if starting.requests.len() >= WAITING_MAX {
@@ -105,7 +112,7 @@ impl Readiness {
         let overdue = starting.requests.iter().take_while(|(due, _)| *due <= now).count();
         let mut batch = WakeBatch::default();
         let overdue: Vec<_> = starting.requests.drain(..overdue).collect();
-        let is_slow = now.since(self.started_at) >= nanoseconds(USUAL_START);
+        let is_slow = now.since(*self.started_at.lock()) >= nanoseconds(USUAL_START);
         let is_line_due = is_slow && starting.log_pace.is_due(now);
         drop(starting);
         for (_, slot) in overdue {
@@ -114,9 +121,45 @@ impl Readiness {
         is_line_due
     }
 
+    /// Ends serving, and lets no request wait, until [`Self::reopen`].
+    pub(crate) fn close(&self) {
+        let mut starting = self.starting.lock();
+        self.is_closed.store(true, SeqCst);
+        self.has_served.fetch_or(self.serves.swap(false, SeqCst), SeqCst);
+        let requests = std::mem::take(&mut starting.requests);
+        drop(starting);
+        let mut batch = WakeBatch::default();
+        for (_, slot) in requests {
+            slot.fill((), &mut batch);
+        }
+    }
+
+    /// Whether it was [closed](Self::close).
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(SeqCst)
+    }
+
+    /// Whether it was closed on a state that is no older than the member's start.
+    pub(crate) fn is_closed_after_serving(&self) -> bool {
+        self.is_closed() && self.has_served.load(SeqCst)
+    }
+
+    /// Has the member catch up again, as after a start.
+    pub(crate) fn reopen(&self, now: Mono) {
+        let mut starting = self.starting.lock();
+        starting.leader_since = None;
+        *self.started_at.lock() = now;
+        self.has_caught_up.store(false, SeqCst);
+        self.is_busy.store(false, SeqCst);
+        self.is_closed.store(false, SeqCst);
+    }
+
     pub(crate) fn serve(&self) {
         let Starting { requests, listeners, .. } = {
             let mut starting = self.starting.lock();
+            if self.is_closed() {
+                return;
+            }
             self.serves.store(true, SeqCst);
             std::mem::take(&mut *starting)
         };

@@ -1,8 +1,10 @@
-//! The NOSPACE alarm of a member whose disk is full.
+//! The NOSPACE alarm that a member raises under its own id when its disk is full.
 //!
-//! A follower must store whatever its leader commits, so the whole cluster has to stop growing. The
-//! member clears only an alarm that it raised itself. An empty file records that across a restart,
-//! so that an operator's alarm stays.
+//! A member of the Byzantine-safe mode does that. It clears only an alarm that it raised itself. An
+//! empty file records that across a restart, so that an operator's alarm stays.
+//!
+//! Under Raft the majority decides, in `quorate-etcd-server`. There a member only clears the alarm
+//! that it has raised with an earlier release.
 
 use std::{
     path::{Path, PathBuf},
@@ -40,6 +42,14 @@ pub trait AlarmPort: Send + 'static {
 
     /// Passes the size of the reserve to the member.
     fn keep_reserve(&self, _bytes: u64) {}
+
+    /// Whether it raises its alarm when its disk is full.
+    fn raises_alarm(&self) -> bool {
+        true
+    }
+
+    /// Reports a new measurement, and whether the marker file of its alarm exists.
+    fn measured(&self, _is_marked: bool) {}
 }
 
 /// Whether the member's alarm is raised. `None`: it has not caught up, or is a witness.
@@ -70,6 +80,14 @@ impl AlarmPort for Handle {
     fn keep_reserve(&self, bytes: u64) {
         self.host().keep_free_of_snapshots(bytes / 2);
     }
+
+    fn raises_alarm(&self) -> bool {
+        self.alarms_for_own_disk()
+    }
+
+    fn measured(&self, is_marked: bool) {
+        self.disk_measured(is_marked);
+    }
 }
 
 pub(super) struct DiskAlarm {
@@ -94,6 +112,7 @@ impl DiskAlarm {
     /// Raises or clears the alarm according to `room`.
     pub(super) fn tend(&mut self, now: Moment, room: &DiskRoom) {
         self.member.keep_reserve(room.reserve_bytes());
+        self.member.measured(self.is_marked);
         if let Some((action, at, applied)) = &mut self.proposed {
             match applied.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(true) if *action == AlarmAction::Deactivate => self.set_mark(false),
@@ -104,7 +123,7 @@ impl DiskAlarm {
             }
             self.proposed = None;
         }
-        let is_full = room.level().is_full();
+        let is_full = room.level().is_full() && self.member.raises_alarm();
         if !is_full && !self.is_marked {
             return;
         }

@@ -3,7 +3,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `gauge` | measuring the disks below a directory |
-//! | `alarm` | etcd's alarm NOSPACE, which makes the other members refuse growth too |
+//! | `alarm` | a member's own alarm NOSPACE, in the Byzantine-safe mode and from earlier releases |
 //! | `report` | the subsystem "disk" |
 
 mod alarm;
@@ -72,6 +72,8 @@ pub(super) fn watch(
     let mut alarm = DiskAlarm::new(member, Arc::clone(&ports.volumes), &config.data_dir);
     let runtime = ports.runtime.clone();
     meter.measure();
+    // Before the peers connect, so that a full member takes no backlog.
+    alarm.tend(runtime.now(), &room);
     let watch = async move {
         loop {
             let is_far = room.spare_bytes() / FAR_RESERVES >= room.reserve_bytes();

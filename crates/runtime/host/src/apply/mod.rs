@@ -372,6 +372,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         self.runs_unsynced > 0
             && self.checkpointing.is_none()
             && !self.replica.snapshots.is_healing()
+            && !self.replica.holds_checkpoints()
     }
 
     fn checkpoint_interval_ns(&self) -> u64 {

@@ -19,6 +19,8 @@ pub(crate) enum RaftInput {
     Inspect(GroupId, Waiter<Inspection>),
     /// A membership change, if this process leads the group.
     Change(GroupId, Box<MembershipChange>, Waiter<()>),
+    /// The group's replica is paused.
+    Pause(GroupId),
     /// The host's tuning has changed.
     Tune,
     /// The node of each replica that has an id of its own.

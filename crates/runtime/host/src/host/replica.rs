@@ -14,7 +14,10 @@
 //! [`Waiter`]. This member need not be the leader, because the node forwards proposals (Raft
 //! thesis, section 6.2).
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use bytes::BytesMut;
 use quorate_node::{MembershipChange, NodeEvent, Proposal, Scope};
@@ -67,6 +70,8 @@ pub struct Replica {
     /// The membership with which the group began here.
     pub(crate) first_membership: Membership,
     pub(crate) members: MembershipHistory,
+    is_paused: AtomicBool,
+    holds_checkpoints: AtomicBool,
 }
 
 impl Replica {
@@ -93,6 +98,8 @@ impl Replica {
             state,
             members: MembershipHistory::new(membership.clone()),
             first_membership: membership,
+            is_paused: AtomicBool::new(false),
+            holds_checkpoints: AtomicBool::new(false),
         }
     }
 
@@ -208,6 +215,40 @@ impl Replica {
     pub fn transfer_leader(&self, to: NodeId) {
         let event = NodeEvent::TransferLeader { group: self.group, to };
         self.host.raft.put(RaftInput::Event(event));
+    }
+
+    /// Takes the replica out of its group's work, because its disk is full: it neither votes, leads
+    /// nor takes entries. Each call fails the proposals and reads that wait.
+    ///
+    /// The caller should drop the group's messages meanwhile. A leader resends entries and snapshots
+    /// to a follower that answers its heartbeats.
+    pub fn pause(&self) {
+        self.is_paused.store(true, Relaxed);
+        self.host.raft.put(RaftInput::Pause(self.group));
+    }
+
+    /// Ends a [pause](Self::pause).
+    pub fn resume(&self) {
+        if self.is_paused.swap(false, Relaxed) {
+            self.host.raft.put(RaftInput::Event(NodeEvent::Repaired { group: self.group }));
+        }
+    }
+
+    /// Whether the replica is [paused](Self::pause).
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Relaxed)
+    }
+
+    /// Sets whether the apply loop puts off its periodic checkpoints.
+    pub fn hold_checkpoints(&self, holds: bool) {
+        if self.holds_checkpoints.swap(holds, Relaxed) && !holds {
+            self.wake_machine();
+        }
+    }
+
+    /// Whether checkpoints are [put off](Self::hold_checkpoints).
+    pub fn holds_checkpoints(&self) -> bool {
+        self.holds_checkpoints.load(Relaxed)
     }
 
     /// Reports that everything up to `index` is applied and visible. That releases linearizable

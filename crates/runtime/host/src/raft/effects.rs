@@ -154,7 +154,7 @@ impl RaftLoop {
 
     /// Answers all waiters that share one read of the node.
     fn answer_read(&mut self, read: ReadAnswer, batch: &mut WakeBatch) {
-        for waiter in self.reads.remove(&read.id).into_iter().flatten() {
+        for waiter in self.reads.remove(&read.id).into_iter().flat_map(|(_, waiters)| waiters) {
             if read.result.is_err() {
                 self.host.observer.observe(Observed::ReadFailed);
             }

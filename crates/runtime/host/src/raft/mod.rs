@@ -43,6 +43,7 @@ mod groups;
 mod hung_disk;
 mod inspect;
 mod notices;
+mod pause;
 mod screening;
 mod shutdown;
 
@@ -87,7 +88,7 @@ pub struct RaftLoop {
     /// The input of this round; empty between rounds.
     inputs: Vec<RaftInput>,
     /// The waiters of linearizable reads, by the id that the node knows.
-    reads: BTreeMap<u64, Vec<Waiter<()>>>,
+    reads: BTreeMap<u64, (GroupId, Vec<Waiter<()>>)>,
     reads_begun: u64,
     /// The reads that were requested in this round.
     new_reads: BTreeMap<GroupId, Vec<Waiter<()>>>,
@@ -241,7 +242,7 @@ impl RaftLoop {
 
     /// The number of pending linearizable reads.
     pub fn reads_waiting(&self) -> usize {
-        self.reads.values().map(Vec::len).sum()
+        self.reads.values().map(|(_, waiters)| waiters.len()).sum()
     }
 
     /// The flight recording of `group`: its core's recent events, as a file for
@@ -377,6 +378,7 @@ impl RaftLoop {
                 self.changes.insert(id, waiter);
                 self.step(now, NodeEvent::ChangeMembership { group, id, change });
             }
+            RaftInput::Pause(group) => self.pause(now, group),
             RaftInput::Tune => {
                 let tuning = self.host.tuning();
                 self.sync_interval_ns = tuning.log_sync_interval.map_or(0, nanoseconds);
@@ -452,7 +454,7 @@ impl RaftLoop {
         while let Some((group, waiters)) = self.new_reads.pop_first() {
             self.reads_begun += 1;
             let id = self.reads_begun;
-            self.reads.insert(id, waiters);
+            self.reads.insert(id, (group, waiters));
             self.step(now, NodeEvent::Read { group, id });
         }
     }

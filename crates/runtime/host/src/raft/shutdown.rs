@@ -82,7 +82,7 @@ impl RaftLoop {
         drop(self.host.log.take(|| now.0));
         self.inspections.end(&mut batch);
         let removing = std::mem::take(&mut self.removing).into_values().flatten();
-        let reads = std::mem::take(&mut self.reads).into_values().flatten();
+        let reads = std::mem::take(&mut self.reads).into_values().flat_map(|(_, waiters)| waiters);
         let new = std::mem::take(&mut self.new_reads).into_values().flatten();
         let changes = std::mem::take(&mut self.changes).into_values();
         for waiter in reads.chain(new).chain(removing).chain(changes) {
@@ -105,6 +105,7 @@ impl RaftLoop {
                 RaftInput::Recording(_, waiter) => waiter.give(Err(Error::Stopped), &mut batch),
                 RaftInput::Event(_)
                 | RaftInput::Applied
+                | RaftInput::Pause(_)
                 | RaftInput::Tune
                 | RaftInput::Aliases(_)
                 | RaftInput::Send(..)
