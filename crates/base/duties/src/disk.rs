@@ -175,9 +175,9 @@ impl DiskRoom {
         let free = self.free_bytes.load(Relaxed) >> 20;
         let reserve = self.reserve_bytes() >> 20;
         let effect = if self.level().is_full() {
-            format!("Writes that add data are refused until {} MiB are free", reserve + reserve / 4)
+            format!("It takes no writes that add data until {} MiB are free", reserve + reserve / 4)
         } else {
-            "Writes that add data will be refused at the reserve".to_owned()
+            "At the reserve, it will take no writes that add data".to_owned()
         };
         let what =
             format!("The disk of {whose} has {free} MiB free, and a reserve of {reserve} MiB.");

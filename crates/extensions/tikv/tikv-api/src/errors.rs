@@ -87,6 +87,10 @@ pub(crate) fn region_error(error: &RegionError, region: RegionId) -> errorpb::Er
             let reason = error.to_string();
             answer.server_is_busy = Some(errorpb::ServerIsBusy { reason, ..Default::default() });
         }
+        RegionError::DiskFull(stores) => {
+            let store_id = stores.iter().map(|store| store.0.into()).collect();
+            answer.disk_full = Some(errorpb::DiskFull { store_id, reason: error.to_string() });
+        }
         RegionError::TooLarge(bytes) => {
             let entry_size = *bytes as u64;
             answer.raft_entry_too_large =

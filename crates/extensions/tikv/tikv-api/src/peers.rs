@@ -167,7 +167,7 @@ impl TikvStore {
                     drop(caller.send(body));
                 }
             }
-            Ok(PeerCall::Disk(level)) => self.note_disk(from, level),
+            Ok(PeerCall::Disk(level)) => self.handle.note_disk_level(from, level),
             Ok(PeerCall::ReadGrant { id, region, version, scope }) => {
                 self.serve_grant(from, id, RegionRoute { region, version, term: None }, scope);
             }

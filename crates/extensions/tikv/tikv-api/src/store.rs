@@ -24,7 +24,7 @@ use crate::{
     leader::{Leaderships, TimestampLimit},
     peers::Peers,
     scans::ScanThreads,
-    space::SharedDisks,
+    space::LastNotice,
 };
 
 /// The settings of TiKV's API on a store.
@@ -65,7 +65,7 @@ pub struct TikvStore {
     pub(crate) timestamps: TimestampLimit,
     pub(crate) peers: Peers,
     pub(crate) cleanup: Cleanup,
-    pub(crate) disks: SharedDisks,
+    pub(crate) last_notice: LastNotice,
 }
 
 impl TikvStore {
@@ -81,7 +81,7 @@ impl TikvStore {
             timestamps: TimestampLimit::default(),
             peers: Peers::default(),
             cleanup: Cleanup::default(),
-            disks: SharedDisks::default(),
+            last_notice: LastNotice::default(),
         });
         let listener: Weak<dyn PdListener> = store.this.clone();
         store.agent.listen(listener);
@@ -91,7 +91,7 @@ impl TikvStore {
     /// Ends the waits that are over and advances background work. Call it every 25 ms.
     pub fn tick(self: &Arc<Self>) {
         self.leaderships.tick(self.now_ms());
-        self.tick_disks();
+        self.tick_disk();
         self.tick_peers();
         self.tick_cleanup();
     }
@@ -166,7 +166,6 @@ impl TikvStore {
             CheckedRequest::Read(query) => (route, Admitted::Read(query.into())),
             CheckedRequest::Write(command) => {
                 self.check_level(&command)?;
-                self.check_room(route.region, &command)?;
                 (route, Admitted::Write(command.into()))
             }
         })

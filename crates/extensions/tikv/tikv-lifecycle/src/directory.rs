@@ -20,15 +20,15 @@ pub struct StoreClaim {
 pub struct FoundStore {
     /// The identity of that store.
     pub claim: StoreClaim,
-    /// The number of the last start from these files.
+    /// The number of the last start from these files, or of the last step of that run.
     pub start: u64,
     /// Whether it has the file [`USE_ANYWAY_FILE`].
     pub is_forced: bool,
 }
 
 impl FoundStore {
-    /// Whether the store has run from other files since these were copied, so that they may lack
-    /// votes and acknowledged writes. The directory counts each start before the table does.
+    /// Whether the store has run on since these files were copied, so that they may lack votes and
+    /// acknowledged writes. The directory counts each start and step before the table does.
     pub fn is_old_copy(&self, table: &StoreTable) -> bool {
         !self.is_forced && self.start < table.last_start(self.claim.store)
     }

@@ -10,6 +10,7 @@
 //! | `directory` | whether a store's directory is an old copy |
 //! | `need` | whether the regions need a store, through [`quorate_duties::check_step`] |
 //! | `start` | a member's next step towards an open store |
+//! | `steps` | when a running store counts on, so that copies of its directory become old |
 //! | `obstacle` | what the operator is told while that store stays closed |
 //! | `join` | a member's answer to a store that is not a member, and that store's start |
 //! | `used_ids` | how a forced cluster skips the store ids that its table has forgotten |
@@ -21,6 +22,7 @@ mod join;
 mod need;
 mod obstacle;
 mod start;
+mod steps;
 mod used_ids;
 
 pub use directory::{FoundStore, StoreClaim, USE_ANYWAY_FILE};
@@ -28,4 +30,5 @@ pub use join::{JoinDecision, JoinRequest, JoinedStart, decide_join, joined_start
 pub use need::StoreNeed;
 pub use obstacle::StoreObstacle;
 pub use start::{MemberStart, StartRefusal, StartStep, initial_members};
+pub use steps::{STEP_INTERVAL, StepPace};
 pub use used_ids::skip_used_id;

@@ -167,3 +167,9 @@ fn encodings_of_feature_level_5_are_stable() {
     assert_eq!(sealed[quorate_node::ENVELOPE_BYTES..], *b"\x02\x01\x03\x01\x01t\x01a\x01b");
     assert_eq!(codec::encode(&vec![StoreMessage::Pressure(100)]), [1, 1, 18, 100]);
 }
+
+#[test]
+fn encodings_of_feature_level_8_are_stable() {
+    let packet = vec![StoreMessage::Ping(7), StoreMessage::Pong(7)];
+    assert_eq!(codec::encode(&packet), [1, 2, 19, 7, 20, 7]);
+}

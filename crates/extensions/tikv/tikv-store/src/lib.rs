@@ -24,7 +24,7 @@
 //! | `journal` | the keys that were written lately, for the archive |
 //! | `snapshot` | sending a region's range to a store, and installing it |
 //! | `stopped` | reading a stopped store, with its log replayed, for a backup |
-//! | `upkeep` | merges, moves, log compaction, sizes, checksums, damage and its repair |
+//! | `upkeep` | merges, moves, log compaction, sizes, checksums, full disks, congested links, damage |
 //!
 //! Invariants:
 //! - The ranges of a store's replicas never overlap, and the engine holds no key outside them.
@@ -62,6 +62,6 @@ pub use disk::records::{REPLICATED, last_region};
 pub use journal::{JournalEntry, JournalFilter, WriteJournal};
 pub use stopped::{ReplayedStore, StoppedStore};
 pub use threads::{StoreThreads, ThreadExecutor};
-pub use upkeep::RECOVERY_FEATURE_LEVEL;
+pub use upkeep::{DISK_NOTICE_FEATURE_LEVEL, RECOVERY_FEATURE_LEVEL};
 #[doc(hidden)]
 pub use wire::{describe_packet, is_packet};

@@ -13,6 +13,8 @@ use etcd_dir::EtcdDir;
 
 /// The directory of a member's store of regions, among the member's files.
 pub const STORE_DIR: &str = "store";
+/// The empty file in that directory which marks the store as an old copy.
+pub const OLD_STORE_FILE: &str = "old-copy";
 
 /// The folder of the data directory that holds a store which is not a member.
 pub const JOINED_STORE_DIR: &str = "joined-store";

@@ -17,6 +17,7 @@ use crate::{
     TikvStore,
     budget::{ClientBudget, CommandPermit},
     errors::Refusal,
+    space::refused_from,
 };
 
 /// The feature level from which all replicas end a command's part by its bytes.
@@ -63,10 +64,17 @@ impl TikvStore {
             let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
             let (sender, applied) = oneshot::channel();
             let change = command.sets_ttl().then(|| self.cleanup.writes.ttl(route.region));
-            self.handle.write(route, &command.encode(), move |result| {
-                drop(change);
-                drop(sender.send(txn_reply(result).map(|reply| (permit.applied(&reply), reply))));
-            });
+            self.handle.write_if_room(
+                route,
+                &command.encode(),
+                refused_from(&command),
+                move |result| {
+                    drop(change);
+                    drop(
+                        sender.send(txn_reply(result).map(|reply| (permit.applied(&reply), reply))),
+                    );
+                },
+            );
             let (_charge, reply) = applied.await.unwrap_or(Err(RegionError::Undetermined))?;
             withheld_bytes = reply.withheld_bytes;
             match reply.next {
@@ -179,7 +187,7 @@ impl TikvStore {
         let store = self.this.clone();
         let route = leadership.route;
         let leadership = Arc::clone(leadership);
-        self.handle.write(route, &command.encode(), move |result| {
+        self.handle.write_if_room(route, &command.encode(), refused_from(command), move |result| {
             drop(change);
             let mut state = leadership.state.lock();
             let blocked_reads = memory_lock.map(|id| {

@@ -70,8 +70,11 @@ fn new_commands_wait_for_their_level_and_for_room() {
         tikv.handle.set_feature_level(4);
         assert_eq!(answered_with(client, "needs feature level 5").await, [true; 5]);
         tikv.handle.set_feature_level(5);
-        tikv.follow_disk(Arc::clone(&room));
+        for store in STORES {
+            cluster.tikv(store).unwrap().follow_disk(Arc::clone(&room));
+        }
         room.observe(99, 100);
+        cluster.wait(100).await;
         assert_eq!(answered_with(client, "is full").await, [true, false, false, false, true]);
         room.observe(0, 100);
         assert_eq!(answered_with(client, "is full").await, [true, true, true, false, true]);

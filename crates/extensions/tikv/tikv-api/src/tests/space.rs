@@ -30,41 +30,38 @@ async fn refusals(client: &Client) -> [Vec<u64>; 2] {
 }
 
 #[test]
-fn growth_is_refused_while_any_replica_has_a_full_disk() {
+fn growth_is_refused_only_while_the_replicas_with_room_are_no_quorum() {
     on_two_regions(Settings::default(), async |cluster, client| {
-        // The leader, a follower, and a store without a replica.
-        for (store, is_refused) in [(STORES[0], true), (STORES[1], true), (STORES[3], false)] {
+        let rooms = STORES.map(|store| {
             let room = Arc::new(DiskRoom::default());
             cluster.tikv(store).unwrap().follow_disk(Arc::clone(&room));
+            room
+        });
+        // The last store has no replica.
+        let cases: [(&[usize], bool); 4] =
+            [(&[1, 3], false), (&[1, 2], true), (&[0], false), (&[0, 1, 2], true)];
+        for (full, is_refused) in cases {
             let begun = client.writing(Protocol::TwoPhase, &["b"], "new").await;
             begun.prewrite(&[key("b")]).await.unwrap();
-            room.observe(99, 100);
+            for nth in full {
+                rooms[*nth].observe(99, 100);
+            }
             cluster.wait(3_000).await;
-            let full = Vec::from_iter(is_refused.then_some(u64::from(store.0)));
-            assert_eq!(refusals(client).await, [full, Vec::new()]);
+            let [mut refused_for, none] = refusals(client).await;
+            refused_for.sort_unstable();
+            let ids = full.iter().filter(|_| is_refused).map(|nth| u64::from(STORES[*nth].0));
+            assert_eq!([refused_for, none], [ids.collect(), Vec::new()]);
             assert_eq!(client.get(&key("a"), client.timestamp().await).await.unwrap(), "old");
             // The read rolls the expired lock back.
             assert!(
                 client.get(&key("b"), client.timestamp().await).await.is_none_or(|it| it != "new")
             );
-            room.observe(10_000, 100);
+            for room in &rooms {
+                room.observe(10_000, 100);
+            }
             cluster.wait(100).await;
             assert_eq!(refusals(client).await, [[0; 0]; 2]);
         }
-    });
-}
-
-#[test]
-fn full_store_that_is_gone_stops_no_write() {
-    on_two_regions(Settings::default(), async |cluster, client| {
-        let room = Arc::new(DiskRoom::default());
-        room.observe(0, 100);
-        cluster.tikv(STORES[1]).unwrap().follow_disk(room);
-        cluster.wait(100).await;
-        assert_eq!(refusals(client).await[0].len(), 1);
-        cluster.crash(STORES[1], None);
-        cluster.wait(2_100).await;
-        assert_eq!(refusals(client).await, [[0; 0]; 2]);
     });
 }
 

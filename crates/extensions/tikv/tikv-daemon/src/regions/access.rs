@@ -263,6 +263,8 @@ mod tests {
     struct CutOffMember(Option<Arc<Policy>>);
 
     impl StoreCluster for CutOffMember {
+        fn record_start(&self, _: quorate_etcd_kv::StoreStart) {}
+
         fn auth(&self) -> AuthState {
             if self.0.is_some() { AuthState::On } else { AuthState::OffWithoutLeader }
         }

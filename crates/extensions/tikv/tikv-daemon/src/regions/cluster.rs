@@ -3,7 +3,7 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
-use quorate_etcd_kv::StoreTable;
+use quorate_etcd_kv::{StoreStart, StoreTable};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_tikv_region::StoreId;
 
@@ -62,6 +62,9 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
     fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {
         self.newer_table(&StoreTable::default())
     }
+
+    /// Asks for a number that is durable in the store's directory to be recorded in the table.
+    fn record_start(&self, start: StoreStart);
 
     /// Permanently removes a drained or lost store from the table, if this process can.
     fn remove(&self, _store: StoreId) {}

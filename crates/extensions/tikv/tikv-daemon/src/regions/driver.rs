@@ -22,6 +22,7 @@ use super::{
     links::Links,
     placement::AgentClock,
     runner::StoreRunner,
+    steps::Steps,
 };
 use quorate_assembly::{Ports, space};
 
@@ -133,6 +134,7 @@ impl Driver {
             heartbeat_interval: self.config.heartbeat_interval,
             election_timeout: self.config.election_timeout,
             waits_full_timeout: true,
+            accepts_old_copy: self.directory.was_forced(),
             apply_workers: runner.apply_workers(),
             split_bytes: crate::settings(&self.config).split_bytes,
             ..super::sizes::fit_store(&*self.ports.volumes, &self.config, self.directory.path())
@@ -181,7 +183,19 @@ impl Driver {
     }
 
     /// Runs the store. It stops, and its threads end, when this returns.
-    pub(super) async fn serve(&self, opened: Opened, mut table: StoreTable) -> anyhow::Result<()> {
+    pub(super) async fn serve(&self, opened: Opened, table: StoreTable) -> anyhow::Result<()> {
+        let outcome = self.run(opened, table).await;
+        if let Err(Some(StoreError::OldCopy(_))) = outcome.as_ref().map_err(|it| it.downcast_ref())
+        {
+            // The next start might meet no leader that remembers the lost entries.
+            self.directory.mark_old_copy()?;
+            return outcome
+                .context("start the process again, which will not use the store's files");
+        }
+        outcome
+    }
+
+    async fn run(&self, opened: Opened, mut table: StoreTable) -> anyhow::Result<()> {
         let Opened { store, runner, agent } = opened;
         let Ports { runtime, volumes, .. } = &self.ports;
         let handle = store.handle();
@@ -212,6 +226,8 @@ impl Driver {
         let mut retired = BTreeSet::new();
         let mut trough = quorate_etcd_server::TroughWait::new(BALANCE_WAIT);
         let mut held = false;
+        let began = runtime.now();
+        let mut steps = Steps::new(&handle, &self.directory);
         while self.wakeups.pause().await? {
             if let Some(newer) = self.cluster.newer_table(&table)? {
                 table = newer;
@@ -243,6 +259,7 @@ impl Driver {
                 (false, false) | (true, true) => {}
             }
             agent.hold_balancing(holds);
+            steps.tick(runtime.elapsed(began), &handle, &table, &*self.cluster);
             disk.measure();
             agent.tick();
             tikv.tick();

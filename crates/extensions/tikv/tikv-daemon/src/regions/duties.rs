@@ -84,7 +84,9 @@ impl Subsystem for RegionDuties {
 
     fn space(&self) -> Option<SpaceUse> {
         let remedy = "Delete keys of TiKV's API, shorten tikv-gc-life-time with `quorate ctl \
-                      settings set`, or add a store.";
+                      settings set`, or add a store. The replicas of a full store fall behind, and catch \
+                      up when it has room. If it stays full after deletions, enlarge its disk, or \
+                      run `quorate ctl store drain` for it.";
         let used_bytes = self.agent().map_or(0, |agent| agent.used_bytes());
         Some(SpaceUse { used_bytes, remedy: remedy.to_owned() })
     }

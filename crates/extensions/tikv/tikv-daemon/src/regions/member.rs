@@ -337,6 +337,10 @@ impl StoreCluster for AppliedState {
         wait.holds(self.handle.host().clock.now(), self.handle.trough_in())
     }
 
+    fn record_start(&self, start: StoreStart) {
+        self.handle.change_stores(StoreChange::Started(start), || {});
+    }
+
     fn remove(&self, store: StoreId) {
         self.handle.change_stores(StoreChange::Lost(store.0), || {});
         // Refused below feature level 5, where no store returns.
@@ -371,7 +375,9 @@ impl StoreCluster for AppliedState {
             let adoption = StoreAdoption { store: row.id, member, from: row.member };
             self.handle.change_stores(StoreChange::Adopt(adoption), || {});
         }
-        if newer.is_some() || before.1 != now.1 {
+        // The stores' steps change the table every few seconds, and concern no other store.
+        let is_news = |it: &StoreTable| it.stores != known.stores || it.joined != known.joined;
+        if newer.as_ref().is_some_and(is_news) || before.1 != now.1 {
             for store in &known.joined {
                 let prompt = StorePacket { from: 0, to: 0, body: bytes::Bytes::new() };
                 self.peers.send_packet(store_node(store.id), Lane::Urgent, prompt);

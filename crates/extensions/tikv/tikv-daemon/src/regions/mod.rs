@@ -10,6 +10,7 @@
 //! | `questions`, `admission` | the requests of such a store, and a member's replies |
 //! | `cluster` | the state of etcd's group that both kinds of store need |
 //! | `driver` | the task that opens the files, and then runs the timers |
+//! | `steps` | the count in a running store's directory, by which old copies are known |
 //! | `runner` | the store's rounds and jobs, on threads or in a simulator's steps |
 //! | `sizes` | the sizes of its files on a small disk |
 //! | `placement` | the store's labels and disk, for the scheduler |
@@ -40,6 +41,7 @@ mod placement;
 mod questions;
 mod runner;
 mod sizes;
+mod steps;
 mod users;
 
 use std::{path::Path, sync::Arc};

@@ -67,7 +67,8 @@ impl Round<'_> {
         let count = |store: StoreId| self.share(store).leaders;
         let Some(from) = entry.leader().map(ReplicaId::store) else { return };
         let voters = entry.descriptor.voter_stores().into_iter();
-        let able = |store: &StoreId| self.has_room(*store, entry) && self.may_lead(entry, *store);
+        let able =
+            |store: &StoreId| self.has_room(*store, entry) && self.is_fit_to_lead(entry, *store);
         let to = voters.filter(able).min_by_key(|it| count(*it));
         if let Some(to) =
             to.filter(|to| is_uneven(count(from), count(*to)) && self.is_at_rest(entry))

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_tikv_region::{RegionId, StoreId};
 
-use super::{REGIONS_PER_PASS_MAX, StoreProfile, round::Round};
+use super::{DiskState, REGIONS_PER_PASS_MAX, StoreProfile, round::Round};
 use crate::{Operator, PlanCause, RegionEntry};
 
 impl Round<'_> {
@@ -43,7 +43,8 @@ impl Round<'_> {
         let is_able =
             |it: &StoreId| self.takes_leaders(*it) && !self.cluster.table.is_damaged(region, *it);
         let rank = |it: &StoreId| {
-            (!self.may_lead(entry, *it), !self.is_steady(*it), self.share(*it).leaders)
+            let is_full = self.disk(*it) == DiskState::Full;
+            (is_full, !self.may_lead(entry, *it), !self.is_steady(*it), self.share(*it).leaders)
         };
         let heir = entry.descriptor.voter_stores().into_iter().filter(is_able).min_by_key(rank);
         if let Some(heir) = heir.filter(|_| self.is_free(entry, PlanCause::Drain)) {

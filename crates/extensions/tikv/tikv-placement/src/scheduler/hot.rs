@@ -119,7 +119,7 @@ impl<'a> Round<'a> {
                 let after = self.share(to).load.saturating_add(load);
                 let gain = own.checked_sub(after)?;
                 let fits = after <= self.percent_of_mean(LOWER_PERCENT);
-                (gain >= margin && self.may_lead(entry, to)).then_some(Relief {
+                (gain >= margin && self.is_fit_to_lead(entry, to)).then_some(Relief {
                     entry,
                     to,
                     replaced,

@@ -33,6 +33,11 @@ impl<'a> Round<'a> {
             && self.rules(entry).iter().all(|rule| rule.leader == self.zone(store))
     }
 
+    /// Whether balancing may make `store` the leader. A full store would hand the region back.
+    pub(super) fn is_fit_to_lead(&self, entry: &RegionEntry, store: StoreId) -> bool {
+        self.may_lead(entry, store) && self.disk(store) != DiskState::Full
+    }
+
     pub(super) fn follow_rule(&mut self, entry: &RegionEntry) {
         let Some(rule) = self.rules(entry).first() else { return };
         if !self.is_free(entry, PlanCause::Rule) {

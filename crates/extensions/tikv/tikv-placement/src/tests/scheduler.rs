@@ -56,6 +56,20 @@ fn down_store_is_replaced_after_half_an_hour_and_only_if_there_is_room() {
 }
 
 #[test]
+fn balancing_gives_a_full_store_no_leaders() {
+    let mut world = World::new(3, 12, None);
+    world.store(3).is_evicted = true;
+    world.run_plans_after(1);
+    world.store(3).is_evicted = false;
+    world.store(3).disk = DiskState::Full;
+    world.run_plans_after(60);
+    assert_eq!(world.table.counts(StoreId(3)).leaders, 0);
+    world.store(3).disk = DiskState::Ok;
+    world.run_plans_after(60);
+    assert!(world.table.counts(StoreId(3)).leaders > 0);
+}
+
+#[test]
 fn held_balancing_leaves_a_new_store_empty() {
     let mut world = World::new(3, 12, None);
     world.run_plans_after(1);

@@ -81,6 +81,11 @@ pub struct StoreConfig {
     /// The interval at which a store has one of the regions that it leads compare checksums.
     /// `None`: never.
     pub checksum_interval: Option<Duration>,
+    /// The time for which another store's notice of a full disk counts.
+    pub disk_notice_life: Duration,
+    /// Whether the store goes on although it has lost acknowledged entries, as an operator has
+    /// asked.
+    pub accepts_old_copy: bool,
     /// The memory of the flight recorders that active regions take turns with. 0: none.
     pub flight_bytes_max: usize,
     /// The injected bug. It has no effect without the feature `mutants`.
@@ -118,6 +123,8 @@ impl Default for StoreConfig {
             merge_timeout: Duration::from_secs(2),
             move_timeout: Duration::from_mins(10),
             checksum_interval: Some(Duration::from_mins(1)),
+            disk_notice_life: Duration::from_secs(2),
+            accepts_old_copy: false,
             flight_bytes_max: 8 << 20,
             bug: None,
         }
@@ -156,4 +163,12 @@ pub enum StoreBug {
     InstallLoggedEarly,
     /// Every region campaigns when its timer expires, however many elections are running.
     ElectionsUnbounded,
+    /// A region refuses growth although its voters with room are a quorum.
+    OneFullDiskStopsRegion,
+    /// Full replicas get no entries although the quorum needs them.
+    FullReplicasAllStop,
+    /// Writes to the log are not counted, so a copy from the store's last run looks current.
+    WritesUncounted,
+    /// A leader stays although its heartbeats queue for many election timeouts on a thin link.
+    CongestedLeaderStays,
 }

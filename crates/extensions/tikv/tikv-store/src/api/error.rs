@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use quorate_node::LogError;
-use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId};
+use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
 /// The error of a request. The request has no effect, now or later, unless the error is
 /// `Undetermined`.
@@ -27,6 +27,9 @@ pub enum RegionError {
     /// The store has too many requests.
     #[error("the store has too many requests")]
     Overloaded,
+    /// These stores have no room for the command, and the region can't do without them.
+    #[error("{}", describe_full(.0))]
+    DiskFull(Vec<StoreId>),
     /// The command is over [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX).
     #[error("a command of {0} bytes is too large")]
     TooLarge(usize),
@@ -40,6 +43,15 @@ pub enum RegionError {
     /// move was replaced or took too long.
     #[error("the outcome is unknown")]
     Undetermined,
+}
+
+fn describe_full(stores: &[StoreId]) -> String {
+    let stores: Vec<_> = stores.iter().map(StoreId::to_string).collect();
+    format!(
+        "the disk of store {} is full: delete data, or give it more space; reads and deletions are \
+         served",
+        stores.join(" and of store ")
+    )
 }
 
 /// An error that keeps a store from starting or continuing.
@@ -68,6 +80,13 @@ pub enum StoreError {
         /// The violated condition.
         what: String,
     },
+    /// The region's leader has had entries acknowledged that this store's log lacks. The files must
+    /// not be opened again.
+    #[error(
+        "region {0} has lost entries that it had acknowledged: the store's files are an old copy, \
+         or its disk loses synced writes"
+    )]
+    OldCopy(RegionId),
     /// A thread could not start, or has panicked.
     #[error("{0}")]
     Thread(String),

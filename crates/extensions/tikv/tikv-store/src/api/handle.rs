@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
+use quorate_duties::{DiskLevel, DiskRoom};
 use quorate_engine::{Batch, Table, View};
 use quorate_raft::Index;
 use quorate_tikv_region::{
@@ -58,6 +59,8 @@ pub struct StoreStats {
     pub log_bytes: u64,
     /// The backlog of flushes and compactions, from 0 to 1,000.
     pub write_pressure: u16,
+    /// Batches written to the log, with votes or entries.
+    pub log_writes: u64,
     /// Commands applied.
     pub commands_applied: u64,
     /// Rounds whose Raft steps were spread over the workers.
@@ -112,7 +115,7 @@ impl StoreHandle {
     /// The cluster's feature level. A command or message that an earlier release cannot read waits
     /// for its level. A store that was given no level has no earlier release beside it.
     pub fn feature_level(&self) -> u8 {
-        self.inbox.feature_level.load(Relaxed)
+        self.inbox.feature_level()
     }
 
     /// Sets the cluster's feature level. Call it before the store's first round, and when the level
@@ -121,10 +124,25 @@ impl StoreHandle {
         self.inbox.feature_level.store(level, Relaxed);
     }
 
-    /// Sets the fill level of the store's disk. A full store takes no new replica, and promptly
-    /// reclaims the space of deleted rows and of its log.
-    pub fn set_disk_level(&self, level: quorate_duties::DiskLevel) {
-        *self.inbox.disk_level.lock() = level;
+    /// Gives the store the room on its disk, once. The caller keeps that measured. A full store
+    /// hands its regions over, takes no new replica, and promptly reclaims the space of deleted rows
+    /// and of its log.
+    pub fn follow_disk(&self, room: Arc<DiskRoom>) {
+        self.inbox.disk.get_or_init(|| room);
+    }
+
+    /// The fill level of the store's disk.
+    pub fn disk_level(&self) -> DiskLevel {
+        self.inbox.disk.get().map_or(DiskLevel::Ok, |room| room.level())
+    }
+
+    /// Takes another store's notice of its disk's level. A full store must repeat it within
+    /// [`StoreConfig::disk_notice_life`](crate::StoreConfig::disk_notice_life).
+    pub fn note_disk_level(&self, other: StoreId, level: DiskLevel) {
+        self.inbox.push(Input::Completed(Box::new(move |store| {
+            store.note_disk_level(other, level);
+            Ok(())
+        })));
     }
 
     /// Replaces [`StoreConfig::split_bytes`](crate::StoreConfig::split_bytes) from the next sweep
@@ -149,6 +167,18 @@ impl StoreHandle {
         command: &[u8],
         done: impl FnOnce(Result<MachineReply, RegionError>) + Send + 'static,
     ) {
+        self.write_if_room(route, command, None, done);
+    }
+
+    /// As [`Self::write`], for a command that adds data. If the region can't do without its full
+    /// replicas, the command is refused from the level `refused_from` of their disks on.
+    pub fn write_if_room(
+        &self,
+        route: RegionRoute,
+        command: &[u8],
+        refused_from: Option<DiskLevel>,
+        done: impl FnOnce(Result<MachineReply, RegionError>) + Send + 'static,
+    ) {
         if command.len() > COMMAND_BYTES_MAX {
             return done(Err(RegionError::TooLarge(command.len())));
         }
@@ -157,7 +187,7 @@ impl StoreHandle {
         self.request(if is_reserved { 0 } else { command.len() }, done, |responder| {
             let sequence = self.inbox.next_sequence();
             let entry = entry::seal_write(self.store(), sequence, route.version, command);
-            Request::Write { route, sequence, entry, responder }
+            Request::Write { route, sequence, entry, refused_from, responder }
         });
     }
 
@@ -187,6 +217,7 @@ impl StoreHandle {
             route,
             sequence,
             entry,
+            refused_from: None,
             responder,
         });
     }

@@ -93,7 +93,8 @@ pub(crate) struct Inbox {
     pub(crate) stats: Mutex<StoreStats>,
     pub(crate) damaged: Mutex<std::collections::BTreeSet<RegionId>>,
     pub(crate) feature_level: AtomicU8,
-    pub(crate) disk_level: Mutex<quorate_duties::DiskLevel>,
+    /// The room on the store's disk. Without it, the disk is never full.
+    pub(crate) disk: OnceLock<Arc<quorate_duties::DiskRoom>>,
     /// The split size that replaces the configured one; 0: none.
     pub(crate) split_bytes: AtomicU64,
     /// The bytes of snapshots that are sent per second; 0 means no limit.
@@ -135,6 +136,10 @@ impl Drop for Permit {
 const PACKET_OVERHEAD_BYTES: usize = 128;
 
 impl Inbox {
+    pub(crate) fn feature_level(&self) -> u8 {
+        self.feature_level.load(Relaxed)
+    }
+
     /// Sequence numbers start at `seed`, so that an earlier run's entry answers no request of this
     /// one.
     pub(crate) fn new(store: StoreId, config: &StoreConfig, seed: u64) -> Self {
@@ -143,7 +148,7 @@ impl Inbox {
             stats: Mutex::default(),
             damaged: Mutex::default(),
             feature_level: AtomicU8::new(u8::MAX),
-            disk_level: Mutex::default(),
+            disk: OnceLock::new(),
             split_bytes: AtomicU64::new(0),
             snapshot_rate: AtomicU64::new(0),
             journal: Arc::new(crate::WriteJournal::new(seed)),

@@ -93,10 +93,30 @@ impl<T> fmt::Debug for Responder<T> {
 /// A request that no region has admitted yet.
 #[derive(Debug)]
 pub(crate) enum Request {
-    Write { route: RegionRoute, sequence: u64, entry: Bytes, responder: Responder<MachineReply> },
-    Read { route: RegionRoute, is_for_follower: bool, responder: Responder<RegionView> },
-    ReadApplied { route: RegionRoute, index: Index, responder: Responder<RegionView> },
-    Order { region: RegionId, epoch: RegionEpoch, order: RegionOrder, responder: OrderResponder },
+    Write {
+        route: RegionRoute,
+        sequence: u64,
+        entry: Bytes,
+        /// The level of a disk that has no room for it.
+        refused_from: Option<quorate_duties::DiskLevel>,
+        responder: Responder<MachineReply>,
+    },
+    Read {
+        route: RegionRoute,
+        is_for_follower: bool,
+        responder: Responder<RegionView>,
+    },
+    ReadApplied {
+        route: RegionRoute,
+        index: Index,
+        responder: Responder<RegionView>,
+    },
+    Order {
+        region: RegionId,
+        epoch: RegionEpoch,
+        order: RegionOrder,
+        responder: OrderResponder,
+    },
 }
 
 impl Request {

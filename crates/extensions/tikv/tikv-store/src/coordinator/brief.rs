@@ -82,7 +82,13 @@ impl RegionStore {
                 self.replicas.get(*region).is_some_and(|it| it.id == *to && it.is_running());
             return is_running && !matches!(message, Message::RequestVote { .. });
         }
-        matches!(message, StoreMessage::Alive | StoreMessage::Program(_))
+        matches!(
+            message,
+            StoreMessage::Alive
+                | StoreMessage::Program(_)
+                | StoreMessage::Ping(_)
+                | StoreMessage::Pong(_)
+        )
     }
 
     fn applies_briefly(&self) -> bool {

@@ -100,6 +100,12 @@ impl RegionStore {
                 Some(to) if !region.members.voters.contains(&to.member()) => {
                     invalid("the replica on that store is not a voter")
                 }
+                Some(_) if self.leaves_behind(region.id, *store) => {
+                    invalid("the disk of that store is full")
+                }
+                Some(_) if self.upkeep.congestion.is_late(*store) => {
+                    invalid("that store answers late")
+                }
                 Some(to) if self.is_current(replica, to) => Ok(()),
                 Some(_) => {
                     Err(Obstacle::Passing(RegionError::Invalid("that replica lags or is down")))

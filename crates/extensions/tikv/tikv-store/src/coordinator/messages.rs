@@ -3,12 +3,12 @@
 
 use quorate_node::{Entry, NodeEvent, PeerMessage};
 use quorate_probe::rare;
-use quorate_raft::{Message, NodeId};
+use quorate_raft::{AppendOutcome, GroupId, Message, NodeId};
 use quorate_tikv_region::{MergeState, RegionId, ReplicaId, StoreId};
 
 use super::{Health, RegionStore, Removal, nanos, steps::CommitNotice};
 use crate::{
-    LinkEvent, StoreError, StoreEvent,
+    LinkEvent, RECOVERY_FEATURE_LEVEL, StoreError, StoreEvent,
     disk::records::{self, Tombstone},
     wire::{Packet, StoreMessage, WireEntry},
 };
@@ -30,6 +30,7 @@ impl RegionStore {
             }
         };
         self.known.extend((from != self.id).then_some(from));
+        self.upkeep.congestion.note_packet(from);
         messages.into_iter().try_for_each(|message| self.dispatch(from, message))
     }
 
@@ -109,6 +110,7 @@ impl RegionStore {
         // The last messages of a store that is gone must not count as signs of life.
         self.step_queued();
         let node = store.node();
+        self.upkeep.congestion.forget(store);
         if event == LinkEvent::Up {
             self.down.remove(&store);
             self.known.insert(store);
@@ -140,6 +142,26 @@ impl RegionStore {
         } else if message == PeerMessage::Alive {
             self.outbox.push(to.store(), StoreMessage::Alive);
         }
+    }
+
+    /// Returns the group of a message that is withheld from a full store. Fails if the message shows
+    /// that this store has lost entries.
+    pub(super) fn screen(
+        &mut self,
+        to: NodeId,
+        message: &PeerMessage,
+    ) -> Result<Option<GroupId>, StoreError> {
+        let PeerMessage::Raft { group, message } = message else { return Ok(None) };
+        let region = RegionId::from(*group);
+        if let Message::AppendEntriesReply { outcome: AppendOutcome::Lost { .. }, .. } = message
+            && !self.config.accepts_old_copy
+            // Below this level, the next start could not tell that the files are old.
+            && self.inbox.feature_level() >= RECOVERY_FEATURE_LEVEL
+        {
+            return Err(StoreError::OldCopy(region));
+        }
+        let is_append = matches!(message, Message::AppendEntries { .. });
+        Ok((is_append && self.withholds(region, to.into())).then_some(*group))
     }
 
     /// Asks the members that this replica knows of whether it is still one of them.
@@ -234,6 +256,8 @@ impl RegionStore {
             StoreMessage::PatchWanted(span) => self.serve_patch(from, &span),
             StoreMessage::Patch(patch) => self.receive_patch(from, &patch)?,
             StoreMessage::Pressure(pressure) => self.note_pressure(from, pressure),
+            StoreMessage::Ping(number) => self.outbox.push(from, StoreMessage::Pong(number)),
+            StoreMessage::Pong(number) => self.upkeep.congestion.note_pong(from, number),
             StoreMessage::Program(message) => self.events.push(StoreEvent::Message(from, message)),
         }
         Ok(())
@@ -251,6 +275,8 @@ impl RegionStore {
         {
             return Ok(());
         }
+        let is_dropped = self.drops_for_room(region, from, &message)
+            || self.drops_for_congestion(region, from, &message);
         let is_vote = matches!(message, Message::RequestVote { .. });
         let is_acknowledgement = matches!(message, Message::AppendEntriesReply { .. });
         let own = self.replicas.get_mut(region).map(|replica| {
@@ -263,7 +289,7 @@ impl RegionStore {
             (replica.id, replica.is_running())
         });
         let message = PeerMessage::Raft { group: region.group(), message };
-        if (is_vote || own.is_none()) && self.tell_if_removed(region, from)? {
+        if ((is_vote || own.is_none()) && self.tell_if_removed(region, from)?) || is_dropped {
             return Ok(());
         }
         rare!("late Raft message names an earlier replica", own.is_some_and(|(id, _)| id > to));

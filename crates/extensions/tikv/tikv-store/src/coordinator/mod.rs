@@ -40,9 +40,11 @@ use self::{
 pub(crate) use self::{
     lifecycle::{INITIAL_ENTRY, Removal, tombstone_of},
     replica::{Health, Phase, RegionReplica, Replicas},
+    requests::Obstacle,
 };
 use crate::{
-    JobKind, StoreConfig, StoreEnv, StoreError, StoreEvent, StoreHandle, StoreJob, StoreStats,
+    JobKind, StoreBug, StoreConfig, StoreEnv, StoreError, StoreEvent, StoreHandle, StoreJob,
+    StoreStats,
     api::{Inbox, Input},
     disk::{LogBatch, LogWrite, SharedEngine, SharedLog},
     snapshot::Transfers,
@@ -288,7 +290,10 @@ impl RegionStore {
             return Err(error.into());
         }
         for (to, message) in effects.send.drain(..) {
-            self.post(to, message);
+            match self.screen(to, &message)? {
+                Some(group) => drop(effects.unsent.insert((group, to))),
+                None => self.post(to, message),
+            }
         }
         let unsent = self.outbox.flush(&*self.env.network, &self.inbox);
         for io in effects.io.drain(..) {
@@ -336,6 +341,7 @@ impl RegionStore {
     }
 
     fn logged(&mut self, batch: LogBatch) {
+        self.stats.log_writes += u64::from(!self.config.has(StoreBug::WritesUncounted));
         for (group, token) in self.log.take_back(batch) {
             self.queue_acknowledgement(group.into(), NodeEvent::IoDone { group, token });
             if token == REMOVED {

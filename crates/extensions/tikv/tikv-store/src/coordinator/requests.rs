@@ -90,7 +90,7 @@ impl Requests {
         self.to_retry.extend(self.held.keys());
     }
 
-    pub(super) fn has_reads_up_to(&self, region: RegionId, batch: u64) -> bool {
+    pub(crate) fn has_reads_up_to(&self, region: RegionId, batch: u64) -> bool {
         self.reads.range((region, 0)..=(region, batch)).next().is_some()
     }
 
@@ -140,7 +140,10 @@ impl RegionStore {
         };
         let checked = replica.and_then(|replica| {
             match &request {
-                Request::Write { route, .. } => self.check_route(replica, *route, false)?,
+                Request::Write { route, entry, refused_from, .. } => {
+                    self.check_route(replica, *route, false)?;
+                    refused_from.map_or(Ok(()), |it| self.check_room(replica, it, entry.len()))?;
+                }
                 Request::Read { route, .. } => self.check_route(replica, *route, true)?,
                 Request::ReadApplied { route, index, .. } => {
                     self.check_applied(replica, *route, *index)?;
@@ -149,6 +152,9 @@ impl RegionStore {
             }
             Ok((Arc::clone(&replica.descriptor), replica.term))
         });
+        if matches!(checked, Err(Obstacle::Passing(RegionError::DiskFull(_)))) {
+            self.hand_over_for_room(region);
+        }
         match (checked, request) {
             (Err(Obstacle::Passing(_)), request) if self.now < deadline => {
                 self.requests.held.entry(region).or_default().push((deadline, request));

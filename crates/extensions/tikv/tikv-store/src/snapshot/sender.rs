@@ -90,8 +90,12 @@ impl RegionStore {
             };
             let mut due = self.transfers.queue.iter().take_while(|(at, _)| *at <= self.now);
             let Some(&(_, (region, to))) = due.find(|(_, key)| !is_running(*key)) else { return };
-            if !self.should_send(region, to) || self.down.contains(&to.store()) {
-                // The leader finds out again when the store is back.
+            let is_left_behind = self.leaves_behind(region, to.store());
+            if !self.should_send(region, to)
+                || self.down.contains(&to.store())
+                || (is_left_behind && !self.takes_offer_turn(region))
+            {
+                // The leader finds out again when the store is back, or has room.
                 self.end_transfer(region, to, None);
                 continue;
             }
@@ -169,6 +173,7 @@ impl RegionStore {
         let snapshot = self.transfers.outgoing.remove(&transfer).map(|outgoing| outgoing.snapshot);
         if reply == SnapshotReply::Done {
             self.stats.snapshots_sent += 1;
+            self.note_fresh_copy(region);
             self.end_transfer(region, to, snapshot);
             self.begin_transfers();
         }

@@ -67,7 +67,9 @@ impl RegionStore {
                 return true;
             }
             let reachable = view.peers().filter(|peer| {
-                !is_idle && !is_over && !self.down.contains(&ReplicaId::from(peer.node).store())
+                let store = ReplicaId::from(peer.node).store();
+                let is_away = self.down.contains(&store) || self.leaves_behind(*region, store);
+                !is_idle && !is_over && !is_away
             });
             let index = reachable.map(|peer| peer.match_index).fold(*durable, Index::min);
             rare!("log is cut under a transfer or a move", is_needed);

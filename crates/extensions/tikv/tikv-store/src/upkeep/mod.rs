@@ -5,12 +5,14 @@
 //! slice of the regions. So an idle store's work does not grow with its regions.
 
 mod checksums;
+mod congestion;
 mod copies;
 mod damage;
 mod logs;
 mod merges;
 mod moves;
 mod patches;
+mod room;
 mod sizes;
 mod space;
 
@@ -20,8 +22,8 @@ use quorate_engine::Engine;
 use quorate_raft::Mono;
 use quorate_tikv_region::{RegionId, ReplicaId};
 
-pub use self::patches::RECOVERY_FEATURE_LEVEL;
 use self::{checksums::Checksums, logs::UncutLogs, merges::Merge, moves::Move};
+pub use self::{patches::RECOVERY_FEATURE_LEVEL, room::DISK_NOTICE_FEATURE_LEVEL};
 use crate::{
     RegionStore, StoreError,
     coordinator::{Health, RegionReplica, nanos},
@@ -43,6 +45,8 @@ pub(crate) struct Upkeep {
     patch_jobs: usize,
     checksums: Checksums,
     reclaims: space::ReclaimPace,
+    full: room::FullStores,
+    pub(crate) congestion: congestion::Congestion,
     next_tick: Mono,
     next_sweep: Mono,
     /// The last region that a sweep looked at.
@@ -54,6 +58,8 @@ impl Upkeep {
         Self {
             logs: UncutLogs::default(),
             reclaims: space::ReclaimPace::new(now),
+            full: room::FullStores::default(),
+            congestion: congestion::Congestion::default(),
             merges: BTreeMap::new(),
             moves: BTreeMap::new(),
             unmeasured: BTreeSet::new(),
@@ -136,6 +142,8 @@ impl RegionStore {
 
     fn sweep(&mut self) -> Result<(), StoreError> {
         self.reclaim_if_full();
+        self.sweep_full_stores();
+        self.sweep_links();
         self.compact_engine()?;
         self.sweep_throttle()?;
         self.find_damage()?;

@@ -9,10 +9,18 @@ use crate::RegionStore;
 
 /// The pause after a compaction of a full disk, in multiples of its duration.
 const PAUSE_FACTOR: u64 = 4;
+/// A replica that catches up from the log leaves this fraction of the reserve free.
+const BACKLOG_FLOOR_DIVISOR: u64 = 4;
 
 impl RegionStore {
     pub(crate) fn disk_level(&self) -> DiskLevel {
-        *self.inbox.disk_level.lock()
+        self.inbox.disk.get().map_or(DiskLevel::Ok, |room| room.level())
+    }
+
+    /// Whether the rest of the reserve is kept for new entries, which are deletions by now.
+    pub(super) fn is_too_full_for_backlog(&self) -> bool {
+        let disk = self.inbox.disk.get();
+        disk.is_some_and(|room| room.free_bytes() < room.reserve_bytes() / BACKLOG_FLOOR_DIVISOR)
     }
 
     /// A full store takes no new replica. One that it has may use half of the reserve to catch up,

@@ -102,6 +102,9 @@ pub(crate) enum StoreMessage {
     Patch(RangePatch),
     /// The pressure of the sender's engine, from 0 to 1,000. From feature level 5.
     Pressure(u16),
+    /// Asks for a `Pong` with this number. From feature level 8.
+    Ping(u64),
+    Pong(u64),
 }
 
 /// A range of keys in one table of a region.

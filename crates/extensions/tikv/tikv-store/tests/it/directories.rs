@@ -2,11 +2,11 @@
 
 use std::{fs, path::Path};
 
-use quorate_tikv_region::RegionId;
+use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::{RegionOrder, StoreError};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use crate::rig::Rig;
+use crate::rig::{Rig, STEP};
 
 /// A stopped store with one write.
 fn written() -> Rig {
@@ -30,6 +30,34 @@ fn joined(log: &MemoryVfs, engine: &MemoryVfs) -> MemoryVfs {
 fn refusal(rig: &mut Rig, id: u32, disk: MemoryVfs) -> String {
     rig.disks.insert(id, disk);
     rig.start(id).unwrap_err().to_string()
+}
+
+/// Runs store 3 from a copy that lacks a write which it has acknowledged, up to its first error.
+fn run_old_copy(accepts_old_copy: bool, level: u8) -> Result<(), StoreError> {
+    let mut rig = Rig::new(3, &[]).started(3);
+    rig.order(2, RegionOrder::TransferLeader(StoreId(1))).unwrap();
+    rig.run(500);
+    let copy = rig.disks[&3].crashed_copy(CrashStyle::LoseAll, 0);
+    rig.put(2, "a", "1");
+    rig.run(100);
+    rig.stop(3);
+    rig.disks.insert(3, copy);
+    rig.config.accepts_old_copy = accepts_old_copy;
+    rig.start(3).unwrap();
+    rig.handle(3).set_feature_level(level);
+    for _ in 0..200 {
+        let old = rig.running.get_mut(&3).unwrap();
+        old.store.round(old.elapsed + STEP)?;
+        rig.step(STEP);
+    }
+    Ok(())
+}
+
+#[test]
+fn store_that_lacks_acknowledged_entries_stops_unless_it_is_forced() {
+    assert!(matches!(run_old_copy(false, 5), Err(StoreError::OldCopy(RegionId(2)))));
+    run_old_copy(true, 5).unwrap();
+    run_old_copy(false, 4).unwrap();
 }
 
 #[test]

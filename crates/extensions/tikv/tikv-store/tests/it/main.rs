@@ -3,9 +3,11 @@
 #![cfg(test)]
 
 mod brief;
+mod congestion;
 mod crossings;
 mod damage;
 mod directories;
+mod full_disks;
 mod late;
 mod limits;
 mod packets;

@@ -51,7 +51,10 @@ fn heartbeats_of_busy_region(waits_full_timeout: bool, gap: usize, has_silent: b
         }
         rig.step(STEP);
         let packets = rig.delivered.iter().map(|packet| describe_packet(packet));
-        heartbeats += packets.map(|text| text.matches("Heartbeat {").count()).sum::<usize>();
+        // Placement wakes too, if the silent store leads it.
+        let counts = |it: &&str| it.starts_with("RegionId(2)") && it.contains("Heartbeat {");
+        let count = |text: String| text.split("Raft { region: ").filter(counts).count();
+        heartbeats += packets.map(count).sum::<usize>();
     }
     rig.muted = None;
     rig.until(|rig| rig.is_quiet().then_some(()));

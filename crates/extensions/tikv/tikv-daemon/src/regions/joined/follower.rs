@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use quorate_cli_common::logging::names;
-use quorate_etcd_kv::{FEATURE_LEVEL_TENANTS, StoreTable, auth::Pace};
+use quorate_etcd_kv::{FEATURE_LEVEL_TENANTS, StoreStart, StoreTable, auth::Pace};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::dial_address;
 use quorate_net::store_node;
@@ -306,6 +306,10 @@ impl StoreCluster for Follower {
 
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         Ok(self.view().filter(|view| view.table != *known).map(|view| view.table.clone()))
+    }
+
+    fn record_start(&self, start: StoreStart) {
+        self.report_created(start.number);
     }
 
     fn opened(&self) {

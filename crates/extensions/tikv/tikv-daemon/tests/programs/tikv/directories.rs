@@ -25,6 +25,12 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
+/// The number of the last start or step in a store's directory.
+fn number_in(dir: &Path) -> Option<u64> {
+    let mut names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name());
+    names.find_map(|name| name.to_str()?.strip_prefix("start-")?.parse().ok())
+}
+
 #[test]
 fn successor_of_a_damaged_member_keeps_its_store() {
     let (members, mut programs, ids) = cluster();
@@ -75,6 +81,14 @@ fn old_copy_of_a_store_is_set_aside_and_rebuilt() {
     copy(&dir, &old);
     let program = members.start(0, "--tikv");
     assert_eq!(members.store_of(0), ids[0]);
+    // The copy gets this run's number, as if it had been taken just after the start.
+    let started = number_in(&dir).unwrap();
+    let name = |number| old.join(format!("start-{number}"));
+    fs::rename(name(number_in(&old).unwrap()), name(started)).unwrap();
+    wait_until("the store has taken steps", || {
+        members.ctl("raw put kept value");
+        number_in(&dir) > Some(started + 2)
+    });
     stop(program);
     fs::remove_dir_all(&dir).unwrap();
     fs::rename(&old, &dir).unwrap();
