@@ -2,8 +2,9 @@
 //! [`RegionStore`](quorate_tikv_store::RegionStore) on in-memory disks, and one seed determines
 //! every ordering, delay and fault.
 //!
-//! A run has three phases: faults and random placement under load; healing, after which the cluster
-//! must settle by itself; and final requests, after which it must hibernate.
+//! A run begins with passing faults and random placement under load. After healing, the cluster
+//! must settle by itself, serve and hibernate. Then a minority of each region's stores gets lasting
+//! faults, beside which clients must be answered in time. After those, it must recover once more.
 //!
 //! | Module | Holds |
 //! |---|---|

@@ -14,7 +14,8 @@ const USAGE: &str = "Usage: quorate-store-sim <command> [options]
 
   run      Run seeds: --seeds N --first-seed N --threads N --also FILE --hashes FILE
   trace    Print every event of one run: --seed N --scenario NAME --mutant NAME
-           Sizes: --fault-ms N --faults N --noise 0|1 --orders N --clients N --regions N --stores N
+           Sizes: --fault-ms N --lasting-ms N --faults N --noise 0|1 --orders N --clients N
+           --regions N --stores N
   shrink   Lower the sizes of a failing run, and print its trace command. Options as for trace
   mutants  Detect every injected bug (needs --features mutants):
            --first-seed N --seeds N --parts N --part K

@@ -10,7 +10,7 @@ use quorate_storage::wal::WalConfig;
 use quorate_tikv_region::StoreId;
 use quorate_tikv_store::StoreConfig;
 
-use crate::world::{Fault, Order};
+use crate::world::{Fault, Illness, Order};
 
 /// A millisecond of simulated time, which counts nanoseconds.
 pub(crate) const MS: u64 = 1_000_000;
@@ -39,10 +39,16 @@ pub enum Scenario {
     Damage,
     /// Hundreds of regions.
     Crowd,
+    /// No passing faults, and a full disk that lasts. No seed chooses it by itself.
+    FullDisks,
+    /// The same with a volume that is put back.
+    OldCopies,
+    /// The same with thin links and dozens of regions.
+    ThinLinks,
 }
 
 /// Every scenario, with its weight among the seeds.
-pub(crate) const SCENARIOS: [(Scenario, u64); 8] = [
+pub(crate) const SCENARIOS: [(Scenario, u64); 11] = [
     (Scenario::Mixed, 24),
     (Scenario::Splits, 6),
     (Scenario::Merges, 10),
@@ -51,6 +57,9 @@ pub(crate) const SCENARIOS: [(Scenario, u64); 8] = [
     (Scenario::Damage, 8),
     (Scenario::Evictions, 2),
     (Scenario::Crowd, 1),
+    (Scenario::FullDisks, 0),
+    (Scenario::OldCopies, 0),
+    (Scenario::ThinLinks, 0),
 ];
 
 /// The settings of one run.
@@ -93,6 +102,9 @@ pub struct StorePlan {
     pub(crate) brief_odds: u64,
     /// The time at which the cluster rises from [`FIRST_LEVEL`] to the newest. 0: it is new.
     pub(crate) level_rise: u64,
+    /// The least duration of the phase of lasting faults. 0: there is none.
+    pub(crate) lasting_ns: u64,
+    pub(crate) illnesses: Vec<(Illness, u64)>,
 }
 
 impl StorePlan {
@@ -130,6 +142,8 @@ impl StorePlan {
             delay_odds: rng.one_of([0, 300, 40]),
             brief_odds: seed % 3,
             level_rise: 0,
+            lasting_ns: 2_000 * MS,
+            illnesses: Illness::ALL.into(),
         };
         plan.aim(rng);
         // A stream of their own, so that a new limit changes none of the choices above.
@@ -154,6 +168,12 @@ impl StorePlan {
 
     pub(crate) fn gives(&self, order: Order) -> bool {
         self.orders.iter().any(|(given, weight)| *given == order && *weight > 0)
+    }
+
+    fn focus_on(&mut self, illness: Illness) {
+        self.illnesses = vec![(illness, 1)];
+        self.faults_end = 400 * MS;
+        self.fault_quota = Quota(0);
     }
 
     fn aim(&mut self, rng: &mut SplitMix64) {
@@ -196,6 +216,13 @@ impl StorePlan {
                 (self.replicas_min, self.fault_gap, self.keys) = (3, 200 * MS, 60);
                 self.config.engine.cache_bytes = 1 << 10;
             }
+            Scenario::FullDisks => self.focus_on(Illness::FullDisk),
+            Scenario::OldCopies => self.focus_on(Illness::PutBack),
+            Scenario::ThinLinks => {
+                self.focus_on(Illness::ThinLink);
+                self.keys = 60;
+                self.first_regions = 60;
+            }
             Scenario::Crowd => {
                 self.orders = vec![(Split, 4), (Merge, 3), (Place, 3), (Transfer, 1)];
                 (self.keys, self.first_regions) = (600, 100 + rng.index(150));
@@ -236,6 +263,7 @@ fn config(rng: &mut SplitMix64) -> StoreConfig {
         merge_timeout: ms(rng.one_of([60, 400])),
         move_timeout: ms(3_000),
         checksum_interval: rng.one_in(8).then_some(ms(500)),
+        disk_notice_life: ms(400),
         flight_bytes_max: 256 << 10,
         ..StoreConfig::default()
     }

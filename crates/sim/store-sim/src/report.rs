@@ -27,6 +27,12 @@ pub enum StoreCheck {
     Level,
     /// The healed cluster does not settle, serve or hibernate.
     Liveness,
+    /// A region with a healthy quorum does not answer in time.
+    Availability,
+    /// A full store gets entries although no region needs it.
+    FullDisk,
+    /// A store starts from an old copy of its files that the cluster can know of.
+    OldCopy,
 }
 
 /// A failed check.

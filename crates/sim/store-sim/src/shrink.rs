@@ -28,6 +28,12 @@ impl Case for StorePlan {
             set: |plan, size| plan.faults_end = size * MS,
         },
         Dimension {
+            option: "lasting-ms",
+            min: 0,
+            get: |plan| plan.lasting_ns / MS,
+            set: |plan, size| plan.lasting_ns = size * MS,
+        },
+        Dimension {
             option: "faults",
             min: 0,
             get: |plan| plan.fault_quota.0,

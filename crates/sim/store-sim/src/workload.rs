@@ -26,11 +26,18 @@ pub trait StoreWorkload {
     /// Called with the events that a store reported to its observer in a round.
     fn observe(&mut self, _store: StoreId, _events: &[StoreEvent]) {}
 
-    /// Sends the requests that are due. Called every millisecond until the faults end.
+    /// Sends the requests that are due. Called every millisecond while there are faults.
     fn act(&mut self, cluster: &mut StoreCluster);
 
     /// Collects replies. Called after each round, while the views of that round can be read.
     fn collect(&mut self, cluster: &mut StoreCluster) -> Result<(), Breach>;
+
+    /// Begins a round of requests that reads and writes every key. Without `grows`, no write adds
+    /// data.
+    fn begin_probes(&mut self, grows: bool);
+
+    /// Sends the requests of that round that are due. Called until it names no unserved key.
+    fn probe(&mut self, cluster: &mut StoreCluster) -> Option<String>;
 
     /// Sends the final requests to a settled cluster. Called until it returns true: all are served.
     fn finish(&mut self, cluster: &mut StoreCluster) -> bool;

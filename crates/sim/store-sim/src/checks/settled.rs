@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use quorate_engine::{ALL_KEYS, Direction};
-use quorate_tikv_region::{RegionId, ReplicaId};
+use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 use quorate_tikv_store::{RegionMachine, ReplicaSummary};
 
-use crate::StoreCluster;
+use crate::{StoreCluster, world::Host};
 
 /// The reason that the cluster is not settled: a store is down or has damaged data, a replica is
 /// stale, missing or behind, or a region has no leader, a pending merge or a joint configuration.
@@ -43,7 +43,11 @@ pub(crate) fn unsettled(cluster: &StoreCluster, machine: &dyn RegionMachine) -> 
 }
 
 fn damage(cluster: &StoreCluster, machine: &dyn RegionMachine) -> Option<String> {
-    let (store, host) = cluster.hosts.iter().find(|(_, host)| host.is_flipped)?;
+    let mut flipped = cluster.hosts.iter().filter(|(_, host)| host.is_flipped);
+    flipped.find_map(|(store, host)| damage_of(*store, host, machine))
+}
+
+fn damage_of(store: StoreId, host: &Host, machine: &dyn RegionMachine) -> Option<String> {
     let view = host.process.as_ref()?.store.view();
     let mut tables = [1, 2].into_iter().flat_map(|region| machine.tables(RegionId(region)));
     let error = tables.find_map(|table| {

@@ -14,11 +14,12 @@ use quorate_check::{
     Outcome, linear,
     register::{Operation, Reply, Request},
 };
+use quorate_duties::DiskLevel;
 use quorate_engine::{Direction, Table};
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 use quorate_tikv_store::{RegionError, RegionMachine, RegionRoute, RegionView};
 
-use super::{PairCommand, PairMachine};
+use super::{PairCommand, PairMachine, probes::Probes};
 use crate::{Breach, RegionLocation, StoreCheck, StoreCluster, StorePlan, StoreWorkload, plan::MS};
 
 /// The prefix of every value. It identifies the files of the machine's tables.
@@ -45,6 +46,7 @@ pub struct PairWorkload {
     seen: BTreeMap<String, Option<String>>,
     /// The final requests that have succeeded: region, version, and step.
     finished: BTreeSet<(RegionId, u64, usize)>,
+    probes: Probes,
 }
 
 #[derive(Debug, Default)]
@@ -56,7 +58,7 @@ struct Client {
 
 #[derive(Debug)]
 struct Call {
-    /// `None` for a final request.
+    /// `None` for a probe or a final request.
     client: Option<usize>,
     invoke: u64,
     store: StoreId,
@@ -101,6 +103,7 @@ impl PairWorkload {
             history: Vec::new(),
             seen: BTreeMap::new(),
             finished: BTreeSet::new(),
+            probes: Probes::default(),
             cleared: BTreeSet::new(),
         }
     }
@@ -197,7 +200,8 @@ impl PairWorkload {
                     compares: expected.is_some(),
                     expected: expected.flatten().map(String::as_bytes),
                 };
-                handle.write(call.route, &command.encode(), move |reply| {
+                let refused_from = value.map(|_| DiskLevel::Full);
+                handle.write_if_room(call.route, &command.encode(), refused_from, move |reply| {
                     answer(reply.map(|it| Answer::Written(it.downcast_ref() == Some(&true))));
                 });
             }
@@ -228,6 +232,7 @@ impl PairWorkload {
             let table = self.machine.tables(call.route.region).get(call.table).copied();
             let pairs = table.map(|table| read(view, table, &call.keys)).transpose();
             let Some(mut pairs) = cluster.excuse(call.store, pairs)?.flatten() else {
+                self.probes.end(id, false);
                 return Ok(());
             };
             for key in &call.keys {
@@ -239,6 +244,7 @@ impl PairWorkload {
         }
         cluster.note(|| format!("answer {id}: {:?} {results:?}", answer.as_ref().err()));
         cluster.coverage.add(if answer.is_ok() { "served" } else { "refused" }, 1);
+        self.probes.end(id, answer.is_ok());
         if answer.is_ok() && call.client.is_none() {
             self.finished.insert((call.route.region, call.route.version, call.step()));
         }
@@ -311,6 +317,46 @@ impl StoreWorkload for PairWorkload {
         }
         let stray = self.machine.ledger.as_ref().and_then(|ledger| ledger.lock().stray.take());
         stray.map_or(Ok(()), |stray| Err(StoreCheck::StrayKey.breach(stray)))
+    }
+
+    fn begin_probes(&mut self, grows: bool) {
+        self.probes = Probes::new(&self.keys, grows);
+    }
+
+    fn probe(&mut self, cluster: &mut StoreCluster) -> Option<String> {
+        let mut first = None;
+        for (writes, key) in self.probes.unserved().cloned().collect::<Vec<_>>() {
+            let placement = cluster.table.get(PLACEMENT_REGION);
+            let found = if key.is_empty() { placement } else { cluster.locate(key.as_bytes()) };
+            first.get_or_insert_with(|| {
+                format!("{found:?} served no {}", if writes { "write" } else { "read" })
+            });
+            let Some(RegionLocation { region, leader, route }) = found.cloned() else { continue };
+            // As TiKV's clients do, it tries the other replicas if the leader is silent.
+            let leader = leader.filter(|_| !cluster.rng.one_in(4));
+            let Some(store) = leader.or_else(|| cluster.rng.pick(region.voter_stores())) else {
+                continue;
+            };
+            if !self.probes.begin(self.calls, &region, writes, cluster.now) {
+                continue;
+            }
+            let name = if key.is_empty() { "k000".to_owned() } else { key };
+            let keys = vec![name.clone()];
+            let invoke = cluster.now;
+            let mut call = Call { client: None, invoke, store, route, table: 0, keys, write: None };
+            let key = call.register(&name);
+            let value = format!("{VALUE_PREFIX}{}", self.calls);
+            let write = if self.probes.grows {
+                Request::Put { key, value }
+            } else {
+                Request::Delete { key }
+            };
+            call.write = writes.then_some(write);
+            self.send(call, cluster);
+        }
+        // The final requests are due again after this phase.
+        self.finished.clear();
+        first
     }
 
     fn finish(&mut self, cluster: &mut StoreCluster) -> bool {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod machine;
+mod probes;
 
 pub use self::{
     clients::PairWorkload,

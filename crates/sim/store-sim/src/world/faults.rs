@@ -124,7 +124,7 @@ impl World<'_> {
                     self.cut(store, other, duration, true);
                 }
             }
-            Fault::Flip => self.flip(),
+            Fault::Flip => self.flip(FLIPPED_STORE),
             Fault::Outage if self.cluster.process(OUTAGE_STORE).is_none() => {}
             Fault::Outage => {
                 let downtime = self.plan.faults_end.saturating_sub(self.cluster.now);
@@ -143,8 +143,8 @@ impl World<'_> {
         }
     }
 
-    fn flip(&mut self) {
-        let Some(host) = self.cluster.hosts.get_mut(&FLIPPED_STORE) else { return };
+    pub(super) fn flip(&mut self, store: StoreId) {
+        let Some(host) = self.cluster.hosts.get_mut(&store) else { return };
         let files = host.vfs.files().into_iter().filter(|(path, _)| {
             path.starts_with("/store/engine")
                 && path.extension().is_some()

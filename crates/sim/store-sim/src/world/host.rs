@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_duties::DiskRoom;
+use quorate_tikv_lifecycle::StepPace;
 use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::{
     Executor, JobKind, PacketLane, RegionStatus, RegionStore, StoreEnv, StoreError, StoreEvent,
@@ -11,7 +13,10 @@ use quorate_tikv_store::{
 };
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use super::{Event, World};
+use super::{
+    Event, Illness, World,
+    directory::{STEP_INTERVAL, VolumeCopy},
+};
 use crate::{Breach, Coverage, StoreCheck, plan::MS};
 
 #[derive(Default)]
@@ -22,6 +27,15 @@ pub(crate) struct Host {
     pub(crate) is_flipped: bool,
     pub(super) paused_until: u64,
     pub(super) stalled_until: BTreeMap<JobKind, u64>,
+    pub(super) illness: Option<Illness>,
+    pub(super) room: Arc<DiskRoom>,
+    /// The most that a slow disk adds to a job.
+    pub(super) job_delay: u64,
+    /// The speed of each of its connections; 0: unlimited.
+    pub(super) link_bytes_per_second: u64,
+    /// The number of the last start or step in its directory.
+    pub(super) number: u64,
+    pub(super) copy: Option<VolumeCopy>,
     pub(crate) process: Option<Process>,
 }
 
@@ -34,13 +48,14 @@ pub(crate) struct Process {
     pub(super) round_at: u64,
     /// Whether `round_at` already accounts for the pending input.
     pub(super) is_called: bool,
+    pub(super) steps: StepPace,
     ports: Arc<Ports>,
 }
 
 /// The output that a round has passed to the ports.
 #[derive(Default)]
 pub(super) struct Output {
-    pub(super) packets: Vec<(StoreId, Bytes)>,
+    pub(super) packets: Vec<(StoreId, PacketLane, Bytes)>,
     pub(super) jobs: Vec<(JobKind, StoreJob)>,
     pub(super) events: Vec<StoreEvent>,
     /// The stores for which the transport refuses packets.
@@ -57,10 +72,10 @@ impl std::fmt::Debug for Ports {
 }
 
 impl StoreNetwork for Ports {
-    fn send(&self, to: StoreId, _: PacketLane, packet: Bytes) -> bool {
+    fn send(&self, to: StoreId, lane: PacketLane, packet: Bytes) -> bool {
         let mut output = self.0.lock();
         let is_taken = !output.refused.contains(&to);
-        output.packets.extend(is_taken.then_some((to, packet)));
+        output.packets.extend(is_taken.then_some((to, lane, packet)));
         is_taken
     }
 }
@@ -141,7 +156,7 @@ impl Host {
 
 impl World<'_> {
     pub(super) fn start(&mut self, id: StoreId) -> Result<(), Breach> {
-        if self.cluster.process(id).is_some() {
+        if self.cluster.process(id).is_some() || !self.count_start(id)? {
             return Ok(());
         }
         if self.cluster.rng.one_in(self.odds(12)) {
@@ -167,6 +182,7 @@ impl World<'_> {
             Ok(store) => store,
             Err(error) => return self.failed(id, &error),
         };
+        store.handle().follow_disk(Arc::clone(&host.room));
         self.workload.started(&store.handle());
         host.process = Some(Process {
             store,
@@ -175,6 +191,7 @@ impl World<'_> {
             started: now,
             round_at: now,
             is_called: true,
+            steps: StepPace::new(id.0, STEP_INTERVAL),
             ports,
         });
         if !host.is_flipped {
@@ -184,8 +201,18 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Handles a store's error, which only an injected disk fault may cause.
+    /// Handles a store's error, which only an injected disk fault or an old copy may cause.
     pub(super) fn failed(&mut self, id: StoreId, error: &StoreError) -> Result<(), Breach> {
+        if let Some(host) = self.cluster.hosts.get_mut(&id)
+            && host.copy.as_ref().is_some_and(VolumeCopy::has_started)
+        {
+            // It stays down.
+            host.number = 0;
+            let is_noticed = matches!(error, StoreError::OldCopy(_));
+            self.cluster.coverage.add("old_copies_stopped", is_noticed.into());
+            self.crash(id, false);
+            return Ok(());
+        }
         let is_injected = self.cluster.hosts.get(&id).is_some_and(Host::has_disk_failed);
         StoreCheck::Failure.require(is_injected, || format!("store {id} failed: {error}"))?;
         self.cluster.coverage.add("disk_faults", 1);

@@ -1,8 +1,11 @@
 //! The event loop. One event runs at a time: a round, a job, a packet, an order or a fault.
 
 mod cluster;
+mod directory;
 mod faults;
 mod host;
+mod illness;
+mod lasting;
 mod network;
 mod placement;
 mod table;
@@ -14,12 +17,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_etcd_kv::StoreTable;
 use quorate_sim_kit::{EventQueue, Quota};
 use quorate_tikv_region::{RegionDescriptor, StoreId};
 use quorate_tikv_store::{JobKind, RegionMachine, StoreEvent};
 
 pub use self::{cluster::StoreCluster, table::RegionLocation};
-pub(crate) use self::{faults::Fault, host::Host, placement::Order};
+pub(crate) use self::{faults::Fault, host::Host, illness::Illness, placement::Order};
 use self::{network::Network, placement::Placement};
 use crate::{
     Breach, StoreCheck, StorePlan, StoreRun, StoreWorkload,
@@ -43,6 +47,7 @@ enum Event {
     Order,
     Fault,
     Audit,
+    Tend,
 }
 
 struct World<'a> {
@@ -60,6 +65,12 @@ struct World<'a> {
     rounds: u64,
     hash: u64,
     is_healed: bool,
+    /// Whether the phase of lasting faults runs.
+    is_lasting: bool,
+    /// The time from which a full store must get no entries.
+    spared_from: u64,
+    /// The numbers of the stores' starts and steps.
+    store_table: StoreTable,
 }
 
 /// Runs `plan` with `workload`, up to the first check that fails.
@@ -98,6 +109,9 @@ impl<'a> World<'a> {
             rounds: 0,
             hash: 0,
             is_healed: false,
+            is_lasting: false,
+            spared_from: u64::MAX,
+            store_table: StoreTable::default(),
         }
     }
 
@@ -110,21 +124,45 @@ impl<'a> World<'a> {
         }
         self.advance_to(self.plan.faults_end)?;
         self.heal();
-        self.wait_until(|world| unsettled(&world.cluster, &*world.machine))?;
+        self.wait_until_served()?;
+        self.wait_until_quiet()?;
+        if self.plan.lasting_ns > 0 {
+            if self.run_lasting_faults()? {
+                self.wait_until_served()?;
+                self.wait_until_quiet()?;
+            } else {
+                self.finish_requests()?;
+            }
+        }
+        self.cluster.coverage.add("regions", self.cluster.table.iter().count() as u64);
+        self.workload.check()
+    }
+
+    fn unsettled(&self) -> Option<String> {
+        unsettled(&self.cluster, &*self.machine)
+    }
+
+    fn wait_until_served(&mut self) -> Result<(), Breach> {
+        self.wait_until(|world| world.unsettled())?;
+        self.finish_requests()
+    }
+
+    fn finish_requests(&mut self) -> Result<(), Breach> {
         self.wait_until(|world| {
             let is_served = world.workload.finish(&mut world.cluster);
             (!is_served).then(|| "a region does not serve".to_owned())
-        })?;
+        })
+    }
+
+    fn wait_until_quiet(&mut self) -> Result<(), Breach> {
         // Periodic checksums keep a small cluster awake.
         let falls_quiet = self.plan.config.checksum_interval.is_none();
         self.wait_until(|world| {
             let waiting = || world.placement.unanswered();
             let awake = || falls_quiet.then(|| unquiet(&world.cluster)).flatten();
-            unsettled(&world.cluster, &*world.machine).or_else(waiting).or_else(awake)
+            world.unsettled().or_else(waiting).or_else(awake)
         })?;
-        self.audit()?;
-        self.cluster.coverage.add("regions", self.cluster.table.iter().count() as u64);
-        self.workload.check()
+        self.audit()
     }
 
     /// Runs until `obstacle` returns `None`.
@@ -188,13 +226,18 @@ impl<'a> World<'a> {
                 self.audit()?;
                 self.schedule(AUDIT_GAP_NS, event);
             }
-            Event::Clients | Event::Order | Event::Fault if self.is_healed => {}
+            Event::Fault if self.is_healed => {}
+            Event::Clients | Event::Order | Event::Tend if self.is_healed && !self.is_lasting => {}
+            Event::Tend => self.tend(),
             Event::Clients => {
                 self.workload.act(&mut self.cluster);
                 self.schedule(MS, event);
             }
             Event::Order => {
-                if self.orders_left.take() {
+                // Moves to an ill store wait long, and must not take a tiny limit from the clients.
+                let orders_max = self.plan.config.requests_max as u64 / 4;
+                let has_room = !self.is_lasting || self.placement.unanswered < orders_max;
+                if has_room && self.orders_left.take() {
                     self.placement.order(self.plan, &mut self.cluster);
                 }
                 let gap = self.cluster.rng.between(0, 2 * self.plan.order_gap);
@@ -228,11 +271,12 @@ impl<'a> World<'a> {
         process.round_at = process.started.saturating_add(deadline).max(now + MS / 20);
         process.is_called = false;
         let output = process.take_output();
-        for (to, packet) in output.packets {
+        for (to, lane, packet) in output.packets {
             if now < self.plan.level_rise {
                 network::check_first_level(&packet)?;
             }
-            self.send(store, to, packet);
+            self.check_spared(store, to, &packet)?;
+            self.send(store, to, lane, packet);
         }
         for (kind, job) in output.jobs {
             self.queue_job(store, kind, job);
@@ -252,6 +296,7 @@ impl<'a> World<'a> {
         for event in events {
             self.cluster.note(|| format!("store {store}: {event:?}"));
         }
+        self.take_notices(store, events);
         self.workload.observe(store, events);
         self.cluster.table.merge(events)?;
         let has_changed = self.invariants.observe(&mut self.cluster, store, events)?;
@@ -285,7 +330,7 @@ impl<'a> World<'a> {
         let usual = if kind == JobKind::Log { MS } else { 6 * MS };
         let longest = if rng.one_in(odds) { 40 * usual } else { usual };
         let stalled = host.stalled_until.get(&kind).map_or(0, |until| until.saturating_sub(*now));
-        let delay = stalled + rng.between(MS / 20, longest);
+        let delay = stalled + rng.between(MS / 20, longest + host.job_delay);
         if let Some(process) = &mut host.process {
             process.jobs.insert(number, (kind, job));
         }
@@ -293,8 +338,16 @@ impl<'a> World<'a> {
     }
 
     fn run_job(&mut self, store: StoreId, number: u64) {
-        let process = self.cluster.process(store);
-        let Some((kind, job)) = process.and_then(|it| it.jobs.remove(&number)) else { return };
+        let Some(host) = self.cluster.hosts.get_mut(&store) else { return };
+        let Some(process) = &mut host.process else { return };
+        let Some((kind, job)) = process.jobs.remove(&number) else { return };
+        if host.illness.is_some_and(|illness| illness.hangs(kind)) {
+            process.jobs.insert(number, (kind, job));
+            return self.schedule(100 * MS, Event::Job(store, number));
+        }
+        if let Some(copy) = host.copy.as_mut().filter(|_| kind == JobKind::Log) {
+            copy.note_log_write(self.cluster.now);
+        }
         job();
         let odds = self.odds(self.plan.install_cut_odds);
         if kind == JobKind::Snapshot && self.cluster.rng.one_in(odds) {

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_tikv_region::StoreId;
-use quorate_tikv_store::LinkEvent;
+use quorate_tikv_store::{LinkEvent, PacketLane};
 
 use super::{Event, World};
 use crate::{Breach, StoreCheck, plan::MS};
+
+/// A thin link drops a packet that would wait longer than this.
+const QUEUE_NS_MAX: u64 = 2_000 * MS;
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
@@ -15,23 +18,26 @@ pub(super) struct Network {
     pub(super) cut_until: BTreeMap<(StoreId, StoreId), u64>,
     /// The first store has been notified that the second is down.
     told_down: BTreeSet<(StoreId, StoreId)>,
+    /// The time at which a thin link has carried all that was sent on a connection.
+    busy_until: BTreeMap<(StoreId, StoreId, PacketLane), u64>,
 }
 
 /// Before the level rises, the receiver may run a release that refuses the later kinds of message.
 pub(super) fn check_first_level(packet: &Bytes) -> Result<(), Breach> {
     let text = quorate_tikv_store::describe_packet(packet);
-    let is_newer = ["Patch(", "PatchWanted(", "Pressure("].iter().any(|kind| text.contains(kind));
+    let is_newer =
+        ["Patch(", "PatchWanted(", "Pressure(", "Ping("].iter().any(|kind| text.contains(kind));
     StoreCheck::Level.require(!is_newer, || text)
 }
 
 impl World<'_> {
-    pub(super) fn send(&mut self, from: StoreId, to: StoreId, packet: Bytes) {
+    pub(super) fn send(&mut self, from: StoreId, to: StoreId, lane: PacketLane, packet: Bytes) {
         self.hash = quorate_random::mix(self.hash ^ u64::from(crc32c::crc32c(&packet)));
         let odds = [self.plan.loss_odds, self.plan.repeat_odds];
         let [is_lost, is_repeated] = odds.map(|odds| self.cluster.rng.one_in(self.odds(odds)));
-        if is_lost {
+        let Some(queued) = self.queue(from, to, lane, packet.len()).filter(|_| !is_lost) else {
             return;
-        }
+        };
         if is_repeated {
             let longest = self.cluster.rng.one_of([2, 50, 1_500]) * MS;
             let delay = self.cluster.rng.between(0, longest);
@@ -39,7 +45,20 @@ impl World<'_> {
         }
         let is_late = self.cluster.rng.one_in(self.odds(self.plan.delay_odds));
         let delay = self.cluster.rng.between(MS / 5, if is_late { 150 * MS } else { MS / 2 });
-        self.schedule(delay, Event::Packet { from, to, packet });
+        self.schedule(queued + delay, Event::Packet { from, to, packet });
+    }
+
+    /// The time that a thin link adds to a packet, unless its queue is full.
+    fn queue(&mut self, from: StoreId, to: StoreId, lane: PacketLane, bytes: usize) -> Option<u64> {
+        let ends = [from, to].into_iter().filter_map(|store| self.cluster.hosts.get(&store));
+        let rates = ends.map(|host| host.link_bytes_per_second).filter(|rate| *rate > 0);
+        let Some(rate) = rates.min() else { return Some(0) };
+        let now = self.cluster.now;
+        let until = self.network.busy_until.entry((from, to, lane)).or_default();
+        (*until <= now + QUEUE_NS_MAX).then(|| {
+            *until = now.max(*until) + bytes as u64 * 1_000 * MS / rate;
+            *until - now
+        })
     }
 
     pub(super) fn deliver(&mut self, from: StoreId, to: StoreId, packet: Bytes) {
@@ -90,7 +109,7 @@ impl World<'_> {
         }
     }
 
-    fn tell(&mut self, store: StoreId, other: StoreId, event: LinkEvent) {
+    pub(super) fn tell(&mut self, store: StoreId, other: StoreId, event: LinkEvent) {
         let Some(process) = self.cluster.process(store) else { return };
         process.set_connected(other, event == LinkEvent::Up);
         process.store.handle().link(other, event);

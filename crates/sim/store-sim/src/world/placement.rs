@@ -39,7 +39,7 @@ pub(super) struct Placement {
     last: RegionId,
     /// The region of the last move, and its stores before.
     moved: Option<(RegionId, BTreeSet<StoreId>)>,
-    unanswered: u64,
+    pub(super) unanswered: u64,
     answers: Arc<Mutex<Vec<Answer>>>,
     /// The new regions of refused splits.
     refused: BTreeSet<RegionId>,
@@ -115,7 +115,8 @@ impl Placement {
             }
         };
         self.last = at.region.id;
-        let Some(order) = order else { return };
+        let is_safe = |order: &RegionOrder| !matches!(order, RegionOrder::Place(stores) if !cluster.has_healthy_quorum(stores));
+        let Some(order) = order.filter(is_safe) else { return };
         let is_split = matches!(order, RegionOrder::Split(_));
         self.give(cluster, &at, order);
         if is_split
@@ -125,6 +126,20 @@ impl Placement {
         {
             self.give(cluster, &at, RegionOrder::TransferLeader(to));
         }
+    }
+
+    /// Gives three replicas to the regions that have fewer, and names one of those.
+    pub(super) fn widen(&mut self, cluster: &mut StoreCluster) -> Option<String> {
+        let narrow = cluster.table.iter().filter(|it| it.region.voter_stores().len() < 3);
+        let narrow: Vec<_> = narrow.cloned().collect();
+        let is_idle = self.unanswered == 0;
+        for at in narrow.iter().filter(|_| is_idle) {
+            let mut stores = at.region.voter_stores();
+            let missing = (1..=3).map(StoreId).filter(|store| !stores.contains(store));
+            stores.extend(missing.take(3 - stores.len()).collect::<Vec<_>>());
+            self.give(cluster, at, RegionOrder::Place(stores));
+        }
+        narrow.first().map(|at| format!("{:?} gets no more replicas", at.region))
     }
 
     fn split(
