@@ -158,6 +158,14 @@ def old_directory(world: World) -> None:
     world.machine.destroy(victim)
     copy.rename(victim.dir)
     world.machine.start(victim)
+    if victim.kind != "store" and world.consensus == "raft":
+        world.cluster.doctor_names("member-replaced")
+        world.machine.until("the successor votes", lambda: world.cluster.votes(victim))
+        # Regions on two stores cannot spare the old store.
+        if world.cluster.has_regions and world.cluster.of_kind("witness"):
+            replace(world, victim)
+        world.await_replicas()
+        return
     world.cluster.doctor_names("store-down" if victim.kind == "store" else "entries-lost")
     if world.consensus == "bft":
         # It has recovered by itself, and this start ends the finding.

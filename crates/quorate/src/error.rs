@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use quorate_host::{AlreadyBootstrapped, DataDirError, StartError};
+use quorate_host::{AlreadyBootstrapped, DataDirError, OldCopy, StartError};
 use quorate_node::ProposeError;
 
 use crate::fatal::{FatalKind, MachineCall, Panic};
@@ -59,6 +59,16 @@ impl FatalError {
 
 /// Rewords the host's errors that recommend a server command, which library users do not have.
 fn advice(error: &anyhow::Error) -> Option<anyhow::Error> {
+    if let Some(OldCopy { cause, .. }) = error.downcast_ref() {
+        return Some(anyhow!(
+            "{cause}. Put the directory back as it was when the member last ran, or \
+             {REPLACE_ADVICE}. If no majority is left for that, force a new cluster on the member \
+             with the newest data"
+        ));
+    }
+    if let Some(corrupt @ DataDirError::GenerationsCorrupt(_)) = error.downcast_ref() {
+        return Some(anyhow!("{corrupt}: {REPLACE_ADVICE}"));
+    }
     let start = error.downcast_ref::<StartError>();
     let cause = if error.is::<AlreadyBootstrapped>() {
         "the cluster knows this member with another data directory".to_owned()

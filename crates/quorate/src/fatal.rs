@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow};
-use quorate_host::{AlreadyBootstrapped, DataDirError, StartError, is_damage};
+use quorate_host::{AlreadyBootstrapped, DataDirError, OldCopy, StartError, is_damage};
 use quorate_node::LogError;
 use quorate_raft::GroupId;
 
@@ -65,13 +65,14 @@ impl FatalKind {
         Some(match (start, directory) {
             _ if error.is::<Panic>() => Self::Panic,
             _ if error.is::<MachineCall>() => Self::StateMachine,
-            _ if error.is::<AlreadyBootstrapped>() => Self::Mismatch,
+            _ if error.is::<AlreadyBootstrapped>() || error.is::<OldCopy>() => Self::Mismatch,
             _ if is_damage(error) => Self::Damaged,
             (_, Some(DataDirError::InUse(_))) => Self::InUse,
             (_, Some(DataDirError::NotEmpty(_) | DataDirError::EtcdDirectory(_))) => Self::Config,
             (_, Some(DataDirError::ExternalLog(_))) => Self::Config,
             (_, Some(DataDirError::IdentityCorrupt { .. })) => Self::Damaged,
             (_, Some(DataDirError::MembersCorrupt { .. })) => Self::Damaged,
+            (_, Some(DataDirError::GenerationsCorrupt(_))) => Self::Damaged,
             (_, Some(DataDirError::Incomplete { .. })) => Self::Mismatch,
             (_, Some(DataDirError::IdentityMissing { .. })) => Self::Mismatch,
             (_, Some(DataDirError::MembersMissing(_))) => Self::Mismatch,

@@ -45,7 +45,7 @@ pub use clocks::{ClockJumps, ClockOffset, clock_skew};
 pub use disk::{DiskLevel, DiskRoom, DiskUser, shrink_factor};
 pub use features::{FEATURE_CONFLICTS, Feature, FeatureConflict, Features};
 pub use finding::{FindingCode, HealthFinding, HealthReport, Severity, span_text};
-pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
+pub use process::{AppliedState, HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
 pub use quorum::{QuorumMember, QuorumView};
 pub use registry::SubsystemRegistry;
 pub use replacement::{keeps_replaced_files, may_replace_again};

@@ -39,6 +39,22 @@ pub struct ProcessHealth {
     pub members: Vec<ListedMember>,
     /// The ids of the stores that are not members.
     pub joined_stores: Vec<u32>,
+    /// How far its key space has come. A process without keys, and release 0.5.0, send none.
+    pub applied: Option<AppliedState>,
+}
+
+/// One state of a member's key space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AppliedState {
+    /// The id of its cluster.
+    pub cluster: u64,
+    /// The last entry of the log that it holds.
+    pub index: u64,
+    /// Its revision.
+    pub revision: i64,
+    /// Whether authentication is on.
+    pub has_auth: bool,
 }
 
 /// A member that can be asked for its own report.

@@ -70,6 +70,7 @@ dyn_backend! {
     fn raft_term() -> u64;
     fn note_call() -> ();
     fn catching_up() -> Option<String>;
+    fn read_refusal() -> Option<ServerError>;
     fn receives_snapshot() -> bool;
     fn status() -> Status;
     fn leaderless_for() -> Option<Duration>;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_duties::{
-    FULL_DISKS_ALARM_ID, HealthFinding, HealthReport, ListedMember, ProcessHealth, QuorumMember,
-    QuorumView,
+    AppliedState, FULL_DISKS_ALARM_ID, HealthFinding, HealthReport, ListedMember, ProcessHealth,
+    QuorumMember, QuorumView,
     Severity::{Critical, Note, Warning},
     codes::{
         members::{CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
@@ -69,7 +69,16 @@ pub fn member_health(backend: &(impl DynBackend + ?Sized), metrics: &Metrics) ->
             *finding = COMPACTION_OFF.finding(Note, what);
         }
     }
+    let reader = backend.reader();
+    let applied = AppliedState {
+        cluster: backend.identity().cluster_id,
+        index: reader.applied().index,
+        revision: reader.revision(),
+        has_auth: reader.auth().is_enabled(),
+    };
+    let has_keys = !backend.is_witness() && backend.catching_up().is_none();
     ProcessHealth {
+        applied: has_keys.then_some(applied),
         member: backend.identity().member_id,
         clock_ms: wall_clock_ms(),
         members: listed_members(&backend.members()),

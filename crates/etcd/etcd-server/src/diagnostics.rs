@@ -203,6 +203,7 @@ mod tests {
         let errors = hear(append((2, 2), &[5]));
         let expected = "entry 2 is committed here with term 1, and the leader has one of term 2";
         assert!(errors.len() == 1 && errors[0].contains(expected), "{errors:?}");
+        assert!(errors[0].contains("may hold the only copy"));
     }
 
     /// A follower must report its hanging disk itself, since no other member notices it.

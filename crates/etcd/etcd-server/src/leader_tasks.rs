@@ -144,6 +144,7 @@ impl LeaderTasks {
             self.leader_monitor.tick(&self.shared);
         }
         self.shared.host.tick();
+        self.shared.old_copy.tick(&*self.shared);
         room::tick(&self.shared);
         readiness::tick(&self.shared);
         new_cluster::raise(&self.shared, Box::new(|_| ()));

@@ -83,4 +83,4 @@ pub use quorate_etcd_member::{
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use serve::serve_clients;
 pub use shared::TICK;
-pub use start::{ServerStartError, Started, start, start_with};
+pub use start::{ServerStartError, Started, needs_replacement, start, start_with};

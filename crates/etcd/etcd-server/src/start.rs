@@ -14,11 +14,12 @@ use quorate_etcd_member::{
     account::{Account, AccountMode, AccountedMember, OpenAccount},
 };
 use quorate_host::{
-    AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OpenState,
-    Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
+    AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OldCopy,
+    OldCopyGuard, OpenState, Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError,
+    StateMachine, nanoseconds,
 };
-use quorate_node::{CommandPort, GroupConfig, NodeConfig};
-use quorate_raft::{Config, NodeId};
+use quorate_node::{CommandPort, GroupConfig, NodeConfig, StateLogMismatch};
+use quorate_raft::{Config, NodeId, RecoverError};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
 use crate::apply::{ApplyLoop, KvMachine, directory};
@@ -60,6 +61,9 @@ pub enum ServerStartError {
     /// The group knows this member with another data directory.
     #[error(transparent)]
     AlreadyBootstrapped(AlreadyBootstrapped),
+    /// The directory is an [`OldCopy`], or its generations cannot be read.
+    #[error(transparent)]
+    Generations(anyhow::Error),
     /// The key space cannot be opened.
     #[error("open the state")]
     OpenState(#[source] quorate_etcd_kv::Error),
@@ -94,6 +98,18 @@ pub enum ServerStartError {
     /// The leases cannot be read.
     #[error("read the leases")]
     ReadLeases(#[source] quorate_etcd_kv::ReadError),
+}
+
+/// Whether a member whose start or run ends with `error` has itself replaced: its files are
+/// damaged, or all or some of them are an old copy. It may have forgotten votes in each case.
+pub fn needs_replacement(error: &anyhow::Error) -> bool {
+    let is_state_older = |cause: &(dyn std::error::Error + 'static)| {
+        matches!(cause.downcast_ref(), Some(RecoverError::AppliedBehindLog { .. }))
+    };
+    quorate_host::is_damage(error)
+        || error.is::<OldCopy>()
+        || matches!(error.downcast_ref(), Some(ServerStartError::Generations(it)) if it.is::<OldCopy>())
+        || error.chain().any(|cause| cause.is::<StateLogMismatch>() || is_state_older(cause))
 }
 
 /// Opens the data directory of `config` and recovers its contents. A used directory keeps its
@@ -132,6 +148,9 @@ pub fn start_with<T, E: From<ServerStartError>>(
     });
     let mut opening = HostBuilder::open(host_config(&config), identity, wal, env, observer)
         .map_err(ServerStartError::Host)?;
+    let guard = OldCopyGuard::of(opening.host());
+    crate::shared::old_copy::open(&guard, &config, opening.host().identity.me)
+        .map_err(ServerStartError::Generations)?;
     let OpenState { dir, engine, installed } = opening
         .open_system_state_with(|dir| quorate_etcd_disk::state::open(dir, &config.engine.keys))
         .map_err(ServerStartError::DataDir)?;
@@ -205,6 +224,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     opening.add(&replica, machine.applied(), installed, group);
     let further = open(&mut opening)?;
     let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
+    guard.count_start(seed).map_err(ServerStartError::DataDir)?;
     crate::new_cluster::begin(&shared);
     readiness::begin(&shared);
     let started = Started {
@@ -353,6 +373,7 @@ fn share(
         feed,
         room: Mutex::default(),
         standby_seen: crate::shared::standby_seen::StandbySeen::load(&host),
+        old_copy: OldCopyGuard::of(&host),
         host,
         replica: Arc::clone(replica),
         pending,

@@ -278,6 +278,10 @@ pub struct Cluster {
     pub hung: BTreeSet<usize>,
     /// The members whose log side is stalled.
     pub hung_logs: BTreeSet<usize>,
+    /// The member whose Raft side may fail. It then runs no more.
+    pub may_end: Option<usize>,
+    /// The error with which it has failed.
+    pub ended: Option<anyhow::Error>,
     /// Keeps the apply sides busy in every round.
     pub busy: bool,
     /// No job runs.
@@ -338,6 +342,8 @@ impl Cluster {
             cut: BTreeSet::new(),
             hung: BTreeSet::new(),
             hung_logs: BTreeSet::new(),
+            may_end: None,
+            ended: None,
             busy: false,
             holds_jobs: false,
             leader_answer_bytes_max: 0,
@@ -469,13 +475,21 @@ impl Cluster {
     pub fn step(&mut self) {
         for (number, member) in self.members.iter_mut().enumerate() {
             let disk = &self.disks[number];
+            let may_end = self.may_end == Some(number);
+            if may_end && self.ended.is_some() {
+                continue;
+            }
             let has_log = !self.hung_logs.contains(&number);
             while member.raft.is_ready() || (has_log && member.log.is_ready()) {
                 if has_log {
                     member.log.round();
                 }
                 let calls = disk.counts();
-                member.raft.round().unwrap();
+                if let Err(error) = member.raft.round() {
+                    assert!(may_end, "member {number} ends: {error:#}");
+                    self.ended = Some(error);
+                    break;
+                }
                 assert_eq!(disk.counts(), calls, "the Raft side of {number} waits for its disk");
             }
             if !self.holds_jobs {

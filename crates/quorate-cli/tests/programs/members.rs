@@ -12,9 +12,9 @@ fn peer_url(port: u16) -> String {
     format!("http://127.0.0.1:{}", port + 1)
 }
 
-/// Starts the last of the members at `ports`, and waits until it serves. Its `--initial-cluster`
-/// spells every host as a name, and all other flags as an address.
-fn start(home: &Path, ports: &[u16]) -> Program {
+/// Starts the last of the members at `ports`. Its `--initial-cluster` spells every host as a name,
+/// and all other flags as an address.
+fn launch(home: &Path, ports: &[u16]) -> Program {
     let port = ports[ports.len() - 1];
     let cluster: Vec<_> =
         ports.iter().map(|port| format!("m{port}=http://localhost:{}", port + 1)).collect();
@@ -25,7 +25,12 @@ fn start(home: &Path, ports: &[u16]) -> Program {
         cluster.join(","),
         if ports.len() == 1 { "new" } else { "existing" }
     );
-    let mut program = Program::start_line(&line);
+    Program::start_line(&line)
+}
+
+/// The same, and waits until it serves.
+fn start(home: &Path, ports: &[u16]) -> Program {
+    let mut program = launch(home, ports);
     lines_until(&mut program.stderr, "ready to serve client requests");
     program
 }
@@ -62,6 +67,40 @@ fn damaged_initial_member_of_a_grown_cluster_is_replaced() {
     let _initial_member = start(home.path(), &ports[..1]);
     assert!(dir.join("replaced").exists());
     assert_eq!(ctl(ports[0], "get key"), "key\nvalue\n");
+}
+
+/// The copy knows no other member, and leads itself.
+#[test]
+fn first_member_that_is_put_back_to_when_it_was_alone_is_replaced() {
+    let home = tempfile::tempdir().unwrap();
+    let ports = [free_ports(), free_ports(), free_ports()];
+    let dir = home.path().join(ports[0].to_string());
+    let copy = home.path().join("copy");
+    assert!(start(home.path(), &ports[..1]).end(Signal::TERM).success());
+    let copied = std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status();
+    assert!(copied.unwrap().success());
+    let first = start(home.path(), &ports[..1]);
+    let mut others = Vec::new();
+    for (number, port) in ports.into_iter().enumerate().skip(1) {
+        let added = ctl(ports[0], &format!("member add m{port} --peer-urls={}", peer_url(port)));
+        others.push(start(home.path(), &ports[..=number]));
+        ctl(ports[0], &format!("member wait {}", id_in(&added)));
+    }
+    ctl(ports[0], "put key value");
+    assert!(first.end(Signal::TERM).success());
+    ctl(ports[1], "put other value");
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&copy, &dir).unwrap();
+
+    let mut first = launch(home.path(), &ports[..1]);
+    lines_until(&mut first.stderr, "this member was replaced");
+    lines_until(&mut first.stderr, "ready to serve client requests");
+    assert_eq!(ctl(ports[0], "get key"), "key\nvalue\n");
+    let doctor = ctl(ports[0], "doctor --full -w json");
+    assert!(
+        doctor.contains("hashes of all members") && !doctor.contains("data-differs"),
+        "{doctor}"
+    );
 }
 
 #[test]

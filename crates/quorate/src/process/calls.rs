@@ -18,9 +18,7 @@ use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
 use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
-use super::{
-    Group, Process, addresses, notices, old_copy, reports, restoring, retirement::Purpose,
-};
+use super::{Group, Process, addresses, notices, reports, restoring, retirement::Purpose};
 use crate::{
     codec::{Decoder, Encoder},
     replicated::StateHash,
@@ -160,14 +158,11 @@ impl Process {
 
     /// Handles a peer's message. It blocks only to store a peer's new directory or start.
     pub(crate) fn take_message(self: &Arc<Self>, from: NodeId, message: PeerMessage) {
-        let Some(message) = self.screen(from, message) else { return };
+        let Some(message) = self.old_copy.screen(&**self, from, message) else { return };
         match self.deliver(from, message) {
             None => {}
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&reports::KIND) => {
                 self.take_report(from, &body);
-            }
-            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&old_copy::KIND) => {
-                self.take_statement(from, &body);
             }
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&notices::KIND) => {
                 self.take_notice(from, &body);

@@ -37,7 +37,7 @@ use std::{
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
-use quorate_host::{Activity, Host, Observed, Observer, SYSTEM_GROUP, nanoseconds};
+use quorate_host::{Activity, Host, Observed, Observer, OldCopyGuard, SYSTEM_GROUP, nanoseconds};
 use quorate_raft::{GroupId, Mono, NodeId};
 
 use self::{
@@ -91,7 +91,7 @@ pub(crate) struct Process {
     calls: Calls,
     reports: Mutex<Reports>,
     other_clusters: Mutex<OtherClusters>,
-    old_copy: old_copy::Guard,
+    old_copy: OldCopyGuard,
     /// The removed nodes that are still in the first group, and since when these are the ones.
     leaving: Mutex<(Mono, BTreeSet<NodeId>)>,
     pub(crate) news: Arc<News>,
@@ -129,6 +129,7 @@ impl Process {
             muted: ArcSwap::default(),
             working: RwLock::default(),
             opening: Mutex::default(),
+            old_copy: OldCopyGuard::of(&first.replica.host),
             first,
             groups: RwLock::new(groups),
             deleting: Mutex::default(),
@@ -141,7 +142,6 @@ impl Process {
             calls: Calls::new(number),
             reports: Mutex::default(),
             other_clusters: Mutex::default(),
-            old_copy: old_copy::Guard::default(),
             leaving: Mutex::default(),
             ended: Ended::default(),
             stops_async: Arc::default(),
@@ -178,7 +178,7 @@ impl Process {
         self.update_routes(false);
         self.meet()?;
         self.tell_own_address();
-        self.tend_generation()?;
+        self.old_copy.tick(&**self);
         self.reconcile(self.host.clock.now(), records.as_ref(), further);
         self.tend_restores(&records.unwrap_or_default());
         self.exchange_notices(stalls > 0);
@@ -268,15 +268,9 @@ pub(crate) struct Counters {
     pub(crate) snapshots_sent: AtomicU64,
     pub(crate) snapshots_installed: AtomicU64,
     pub(crate) state_mismatches: AtomicU64,
-    /// The groups whose leaders have found this member's log shorter than it had acknowledged.
-    shortened: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Observer for Counters {
-    fn lost_acknowledged(&self, group: GroupId) {
-        self.shortened.lock().insert(group);
-    }
-
     #[allow(clippy::wildcard_enum_match_arm, reason = "the library counts only these")]
     fn observe(&self, observed: Observed) {
         let counter = match observed {

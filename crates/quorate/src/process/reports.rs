@@ -69,7 +69,7 @@ impl Process {
     pub(crate) fn peer_connected(&self, peer: NodeId) {
         self.set_reached(peer, true);
         self.send_notice(peer);
-        self.send_statement(peer);
+        self.old_copy.greet(peer);
         self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: self.report() });
         self.host.peer_connected(peer);
         self.news.wake_ticker();

@@ -2,7 +2,6 @@
 
 mod backup_info;
 mod bootstrap;
-mod generations;
 mod group_backup;
 mod join;
 mod local_file;
@@ -18,14 +17,14 @@ use std::{
 
 use anyhow::ensure;
 use quorate_host::{
-    ApplyLoop, Env, HostBuilder, Identity, LogLoop, RaftLoop, RecoveredIdentity, SYSTEM_GROUP,
+    ApplyLoop, Env, GuardSettings, HostBuilder, Identity, LogLoop, OldCopyGuard, RaftLoop,
+    RecoveredIdentity, SYSTEM_GROUP,
 };
 use quorate_vfs::Vfs;
 
 pub use self::{backup_info::BackupInfo, restore::RestoreOptions};
 pub(crate) use self::{
     bootstrap::{bootstrap, check_bootstrapped_once, end_bootstrap, mark_bootstrapped_twice},
-    generations::{Generation, Generations},
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
     local_file::{Incarnation, LocalFile},
@@ -182,7 +181,13 @@ pub(crate) fn open(
         ))
     );
     let host = Arc::clone(opening.host());
-    let generations = Generations::read(&host, config)?;
+    OldCopyGuard::of(&host).open(GuardSettings {
+        name: config.me.to_string(),
+        answering_version: None,
+        // A job could outlive the member, and overwrite the file of its next start.
+        writes_in_jobs: false,
+        bears_damage: false,
+    })?;
     if local.cluster_id != host.identity.cluster_id {
         (local.cluster_id, local.hints) = (host.identity.cluster_id, Vec::new());
     }
@@ -231,7 +236,7 @@ pub(crate) fn open(
     let seed = opening.draw();
     opening.free_inherited_ids()?;
     let (raft, log) = opening.start(node, seed)?;
-    process.begin_generation(generations, seed)?;
+    process.guard().count_start(seed)?;
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
         group.log_end.store(view.last.index.0, SeqCst);

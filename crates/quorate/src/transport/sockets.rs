@@ -116,6 +116,12 @@ impl Link for Sockets {
         let transport = slot.insert(Transport::start_on(listeners, config, admits, take)?);
         transport.serve_member_list(move |damaged| roster.roster(damaged));
         transport.watch_refusals(move |hello| watcher.note_refused(hello.from, &hello.address));
+        let guard = process.guard().clone();
+        let accused = Arc::clone(process);
+        transport.exchange_evidence(
+            move |peer| guard.evidence_for(peer),
+            move |caller, evidence, _| as_own(|| accused.take_evidence(caller, evidence)),
+        );
         transport.deliver_within(move |deliver| {
             as_own(|| {
                 let mut lent = None;

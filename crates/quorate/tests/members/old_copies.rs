@@ -98,3 +98,21 @@ async fn copy_of_a_running_member_is_noticed() {
     drop(members);
     add(&forced(cluster.config(2)), 0..1).await;
 }
+
+#[tokio::test]
+async fn copy_from_before_a_member_joined_ends_when_that_member_calls() {
+    let cluster = Cluster::new(28569, 1);
+    let dir = cluster.dir(1);
+    let aside = cluster.root.path().join("copy");
+    add(&cluster.start(1), 0..1).await;
+    copy(&dir, &aside);
+    let first = cluster.start(1);
+    first.add_learner(2, cluster.address(2)).await.unwrap();
+    let second = cluster.start(2);
+    has(&second, 1).await;
+    // The file grows from 85 bytes when the first member's start is stored.
+    until(async || fs::metadata(cluster.dir(2).join("generation")).unwrap().len() > 85).await;
+    drop(first);
+    swap(&dir, &aside);
+    assert!(end_of(&cluster.start(1)).await.contains("has seen it in a later state"));
+}

@@ -63,8 +63,8 @@ pub use env::{
 };
 pub use error::Error;
 pub use host::{
-    Host, HostConfig, HostTuning, InlineWork, Inspection, Leadership, Parts, RaftStatus, RaftWaker,
-    Replica,
+    GuardSettings, GuardedProgram, Host, HostConfig, HostTuning, InlineWork, Inspection,
+    Leadership, OldCopy, OldCopyGuard, Parts, RaftStatus, RaftWaker, Replica,
 };
 pub use log::{EXTERNAL_LOG_MARKER, HostLog, LogLoop, OpenLog};
 pub use peers::{AlreadyBootstrapped, KnownMembers, ServiceMessage};

@@ -43,6 +43,13 @@ pub(crate) struct RecordedPeers {
     pub(crate) is_receiving: AtomicBool,
 }
 
+impl RecordedPeers {
+    /// Takes the messages sent so far.
+    pub(crate) fn take(&self) -> Vec<(NodeId, PeerMessage)> {
+        std::mem::take(&mut *self.sent.lock())
+    }
+}
+
 impl Peers for RecordedPeers {
     fn send(&self, to: NodeId, message: PeerMessage) -> bool {
         let refused = *self.refuses.lock();
@@ -156,7 +163,7 @@ impl Process {
 
     /// Takes the messages sent so far.
     pub(crate) fn sent(&self) -> Vec<(NodeId, PeerMessage)> {
-        std::mem::take(&mut *self.env.wire.sent.lock())
+        self.env.wire.take()
     }
 }
 

@@ -191,11 +191,7 @@ fn introduce(
         [HandshakeResult::UnknownSender, HandshakeResult::Accepted].contains(&verdict);
     let is_known = peer.as_ref().is_some_and(|peer| place(&peer.address()) == hello.address);
     if is_possible && !is_known && !hello.address.is_empty() {
-        // A handshake carries no scheme. A peer that dialled with TLS is not dialled back in plain
-        // text.
-        let needs_scheme = stream.key_exchange().is_some() && socket_path(&hello.address).is_none();
-        let scheme = if needs_scheme { "https://" } else { "" };
-        shared.tell(hello.from, PeerEvent::FoundAt(format!("{scheme}{}", hello.address)));
+        shared.tell(hello.from, PeerEvent::FoundAt(caller_address(stream, &hello)));
     }
     let Some(peer) = peer.filter(|_| verdict == HandshakeResult::Accepted) else {
         shared.count_refusal(refusals::kind(verdict), Some(hello.from));
@@ -207,6 +203,12 @@ fn introduce(
         if let Some(more) = shared.may_log_unauthenticated().filter(|_| !is_late) {
             refused(&hello, me, cluster_id, verdict, address, more);
         }
+        if verdict == HandshakeResult::UnknownSender
+            && let Some(hooks) = shared.evidence.get()
+            && let Some(body) = crate::evidence::receive(stream, receiver, limits.handshake_wait)
+        {
+            (hooks.take)(hello.from, &body, &caller_address(stream, &hello));
+        }
         return Ok(None);
     };
     stream.socket().set_write_timeout(Some(limits.write_wait_max))?;
@@ -214,6 +216,14 @@ fn introduce(
     receiver.limit(limits.frame_bytes_max);
     peer.kick();
     Ok(Some((hello, peer)))
+}
+
+/// The address at which the caller says that it listens; empty if it does not say. A handshake
+/// carries no scheme, and a peer that dialled with TLS is not dialled back in plain text.
+fn caller_address(stream: &PeerStream, hello: &Hello) -> String {
+    let is_tcp = !hello.address.is_empty() && socket_path(&hello.address).is_none();
+    let scheme = if is_tcp && stream.key_exchange().is_some() { "https://" } else { "" };
+    format!("{scheme}{}", hello.address)
 }
 
 /// The peer info to send with `verdict`. A refused caller gets none, since it could use it to

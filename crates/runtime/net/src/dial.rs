@@ -188,6 +188,12 @@ fn dial_with(
     };
     introduced.map_err(DialError::Introduce)?;
     let welcome = welcomed(&stream, &mut receiver, limits.handshake_wait)?;
+    if welcome.verdict == HandshakeResult::UnknownSender
+        && let Some(body) = shared.evidence.get().and_then(|hooks| (hooks.give)(node))
+    {
+        // The next dial tries again.
+        let _ = crate::evidence::send(&stream, body, limits.speaks_http);
+    }
     check(shared, node, &welcome)?;
     socket.set_read_timeout(Some(limits.idle_wait_max)).map_err(DialError::Introduce)?;
     // On a thin link, full buffers can block a write for long while the peer is receiving.

@@ -45,6 +45,7 @@ mod config;
 mod dial;
 #[cfg_attr(not(feature = "zstd"), path = "no_dictionary.rs")]
 mod dictionary;
+mod evidence;
 pub mod frame;
 pub mod handshake;
 #[cfg_attr(not(feature = "http"), path = "no_http.rs")]
@@ -233,6 +234,18 @@ impl Transport {
     /// refused, as one of another cluster is. Only the first call has an effect.
     pub fn watch_refusals(&self, watcher: impl Fn(&handshake::Hello) + Send + Sync + 'static) {
         self.shared.refusal_watcher.get_or_init(|| Box::new(watcher));
+    }
+
+    /// Lets a member hear callers that it does not know. A caller that a peer refuses as unknown
+    /// sends what `give` returns for that peer, if it fits a handshake. There `take` gets it, with
+    /// the caller's id and address. Only the first call has an effect.
+    pub fn exchange_evidence(
+        &self,
+        give: impl Fn(NodeId) -> Option<bytes::Bytes> + Send + Sync + 'static,
+        take: impl Fn(NodeId, &[u8], &str) + Send + Sync + 'static,
+    ) {
+        let hooks = || evidence::EvidenceHooks { give: Box::new(give), take: Box::new(take) };
+        self.shared.evidence.get_or_init(hooks);
     }
 
     /// Sends `message` to `to`, or queues it. Never blocks.

@@ -42,12 +42,16 @@ crate::finding_codes! {
         "Send clients to the other members. If the disk does not come back, kill the member.";
 
     LOG_CONFLICT = "log-conflict",
-        "A member refuses another's messages, since their logs disagree.",
-        "Run `quorate ctl endpoint invariants --cluster`, and read the logs of both. Replace a member whose disk loses data.";
+        "A member refuses another's messages, since their logs disagree. If its committed entries conflict with the leader's, it answers no reads, and may hold the only copy of lost writes.",
+        "Run `quorate ctl endpoint invariants --cluster`, and read the logs of both. Before you replace the member with the conflict, stop it, and save its data with `quorate backup save DIR --data-dir DATA`.";
+
+    DATA_DIFFERS = "data-differs",
+        "Members hold different data for the same part of the log, so acknowledged writes may be lost on some of them.",
+        "`quorate ctl endpoint hashkv --cluster` shows which member differs. It may hold the only copy of lost writes: stop it, save its data with `quorate backup save DIR --data-dir DATA`, and replace it with `quorate ctl member replace`.";
 
     ENTRIES_LOST = "entries-lost",
-        "A member came back without entries that it had acknowledged.",
-        "Its disk loses synced writes, or an older copy of its directory was put back. Replace it with `quorate ctl member replace`.";
+        "A member came back without entries or votes that it had acknowledged.",
+        "Its disk loses synced writes, or an older copy of its directory was put back. Unless it has itself replaced, run `quorate ctl member replace`.";
 
     MEMBER_WIPED = "member-wiped",
         "A member came back with a different data directory, and its peers refuse it.",

@@ -64,6 +64,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         None
     }
 
+    /// The error for every read, if this member's state is known not to be its cluster's.
+    fn read_refusal(&self) -> Option<ServerError> {
+        None
+    }
+
     /// Whether a snapshot is about to replace this member's state, which is thus known to be old.
     fn receives_snapshot(&self) -> bool {
         false

@@ -422,6 +422,10 @@ impl Front {
         if self.backend.is_witness() && !self.is_for_probe {
             return Err(ServerError::Witness);
         }
+        // A failed liveness probe would only cause restarts. Other probes fail at the barrier.
+        if let Some(refusal) = self.backend.read_refusal().filter(|_| !self.is_for_probe) {
+            return Err(refusal);
+        }
         let _span = if serializable { None } else { self.span("raft.read_index") };
         match &self.freshness {
             Some(freshness) => {

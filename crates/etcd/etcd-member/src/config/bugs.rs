@@ -40,6 +40,8 @@ pub enum Bug {
     ServesAtOnce,
     /// A leader expires leases by the clock of its earlier leadership.
     LessorOfAnyTerm,
+    /// A member neither counts nor checks generations, so an old copy of it votes and serves. Ours.
+    GenerationsIgnored,
     /// The members' directories are never proposed to the group.
     DirectoriesUntold,
     /// A message may raise the core's term by any amount (the core's switch 60).

@@ -95,6 +95,11 @@ impl Backend for Handle {
         readiness::obstacle(&self.0)
     }
 
+    fn read_refusal(&self) -> Option<ServerError> {
+        let why = "its log conflicts with the leader's, so it answers no reads";
+        self.0.replica.has_conflict().then(|| ServerError::CatchingUp(why.to_owned()))
+    }
+
     fn receives_snapshot(&self) -> bool {
         self.0.replica.receives_snapshot()
     }
@@ -151,7 +156,7 @@ impl Backend for Handle {
         if confirmed.is_ok() && self.0.certified.is_required() {
             return Box::pin(self.await_certificate()).await;
         }
-        confirmed.map_err(server_error)
+        confirmed.map_err(|error| self.read_refusal().unwrap_or_else(|| server_error(error)))
     }
 
     fn status(&self) -> Status {

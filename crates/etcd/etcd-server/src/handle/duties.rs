@@ -36,6 +36,10 @@ const NOTE: &str = "The member recreates this file, or runs without it.";
 const FILES: &[OwnedFile] = &[
     OwnedFile { path: "identity", when_damaged: REFUSED },
     OwnedFile { path: "members", when_damaged: REFUSED },
+    OwnedFile {
+        path: "generation",
+        when_damaged: "Peers take the member for an old copy, which gets itself replaced.",
+    },
     OwnedFile { path: "wal", when_damaged: REPLACED },
     OwnedFile { path: "state", when_damaged: REPLACED },
     OwnedFile { path: "groups", when_damaged: REPLACED },
@@ -99,11 +103,16 @@ impl Subsystem for KeySpace {
         report.check("room for snapshots", refusal);
         let damage = diagnostics::damage_error(&handle.0);
         report.check("damaged files", damage.map(|it| FILE_DAMAGED.finding(Critical, it)));
-        let conflicts = replica.errors().into_iter().map(|it| LOG_CONFLICT.finding(Warning, it));
+        let severity = if replica.has_conflict() { Critical } else { Warning };
+        let conflicts = replica.errors().into_iter().map(|it| LOG_CONFLICT.finding(severity, it));
         // The remedy, a replacement, ends the finding.
         let members = handle.members();
         let losses = replica.losses_of(|lost| members.iter().any(|member| member.id == lost.0));
-        let losses = losses.into_iter().map(|it| ENTRIES_LOST.finding(Warning, it));
+        let old_peers = handle.0.old_copy.old_peers();
+        let copies = members.iter().filter(|it| old_peers.contains(&NodeId(it.id))).map(|it| {
+            format!("Member {} has started on an old copy of its data directory.", it.name)
+        });
+        let losses = losses.into_iter().chain(copies).map(|it| ENTRIES_LOST.finding(Warning, it));
         report.check("agreement of the logs", conflicts.chain(losses));
         report.check("feature level", handle.unfinished_upgrade());
         if !handle.auto_compaction().is_off() {

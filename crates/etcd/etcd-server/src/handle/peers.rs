@@ -22,6 +22,7 @@ impl Handle {
         if shared.replica.is_paused() && message.group() == Some(shared.replica.group) {
             return;
         }
+        let Some(message) = shared.old_copy.screen(&**shared, from, message) else { return };
         match shared.host.take_peer_message(from, message) {
             Some(ServiceMessage::Request { id, body }) => {
                 dispatch::take_request(shared, from, id, &body);
@@ -40,6 +41,7 @@ impl Handle {
         if let Some(account) = &self.0.account {
             account.peer_connected(peer);
         }
+        self.0.old_copy.greet(peer);
         connections::made(&self.0, peer);
         self.0.host.peer_connected(peer);
     }
@@ -119,6 +121,17 @@ impl Handle {
     /// may have been down when the membership changed.
     pub fn found_at(&self, peer: NodeId, address: String) {
         found_at(&self.0, peer, address);
+    }
+
+    /// What to send to a peer that refuses this member as unknown. It shows that peer whether it
+    /// runs on an old copy of its directory.
+    pub fn evidence_for(&self, peer: NodeId) -> Option<bytes::Bytes> {
+        self.0.old_copy.evidence_for(peer)
+    }
+
+    /// Takes the [evidence](Self::evidence_for) of an unknown caller, which listens at `address`.
+    pub fn take_evidence(&self, caller: NodeId, evidence: &[u8], address: &str) {
+        self.0.old_copy.take_evidence(&format!("{:x}", caller.0), evidence, address);
     }
 
     /// Reports that a peer knows this member with another data directory. This member must stop.

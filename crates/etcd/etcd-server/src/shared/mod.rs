@@ -18,6 +18,7 @@ mod health_checks;
 pub(crate) mod key_count;
 mod maintenance;
 mod newest_reader;
+pub(crate) mod old_copy;
 mod proposal_trace;
 mod readiness_gate;
 pub(crate) mod room;
@@ -82,6 +83,7 @@ pub(crate) struct Shared {
     /// The configuration gives this cluster a source to follow. Every write asks.
     pub(crate) has_source: bool,
     pub(crate) host: Arc<Host>,
+    pub(crate) old_copy: quorate_host::OldCopyGuard,
     /// The group whose state is the key space.
     pub(crate) replica: Arc<Replica>,
     pub(crate) pending: Arc<Pending<Answered, Admitted>>,

@@ -53,6 +53,17 @@ impl PeerHints {
             return;
         }
         self.urls = urls;
+        self.save();
+    }
+
+    /// Adds a peer that the member list lacks, by its URL or its `host:port`.
+    pub fn add(&mut self, address: &str) {
+        let scheme = if address.contains("://") { "" } else { "http://" };
+        self.urls.push(format!("{scheme}{address}"));
+        self.save();
+    }
+
+    fn save(&mut self) {
         let written = self.write();
         if let (Err(error), false) = (&written, self.has_failed) {
             let path = self.data_dir.join(FILE);

@@ -156,6 +156,12 @@ impl PeerSockets {
             }
             server.roster()
         });
+        let witness = handle.clone();
+        let accused = handle.clone();
+        transport.exchange_evidence(
+            move |peer| witness.evidence_for(peer),
+            move |caller, evidence, address| accused.take_evidence(caller, evidence, address),
+        );
         let host = Arc::clone(handle.host());
         transport.deliver_within(move |deliver| {
             if let Some(store) = &store {

@@ -45,9 +45,11 @@ use quorate_etcd_api::{
     metrics::Metrics,
     serve::{self, Running},
 };
-use quorate_etcd_server::{Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity};
+use quorate_etcd_server::{
+    Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity, needs_replacement,
+};
 use quorate_host::{
-    ApplyThread, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage,
+    ApplyThread, JobThreads, NeverYield, OldCopy, RaftThreads, RecoveredIdentity, is_damage,
 };
 use quorate_net::PeerListener;
 use quorate_tasks::{Runtime, Task, block_on};
@@ -114,7 +116,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     let Ok(known_damage) = replace::resume_replacement(config, &events) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, settings, &sender) {
-        Err(damage) if config.replaces_damaged && is_damage(&damage) => {
+        Err(damage) if config.replaces_damaged && needs_replacement(&damage) => {
             if let Err(error) = replace::replace(config, &damage, &events) {
                 if error.is::<replace::Interrupted>() {
                     return Ok(());
@@ -146,6 +148,9 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
                 let member = server.handle.membership().me;
                 shutdown::within(STOP_STEP_MAX, move |step| server.stop(step))?;
                 return Err(rebuild::restart(config, member));
+            }
+            ProcessEvent::Failed(error) if error.is::<OldCopy>() => {
+                return Err(rebuild::leave_old_copy(config, server.handle.membership().me, error));
             }
             ProcessEvent::Failed(error) if error.is::<Removed>() => {
                 tracing::error!(%error, "stopping");

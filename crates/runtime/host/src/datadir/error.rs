@@ -133,6 +133,9 @@ pub enum DataDirError {
         /// The check that failed.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
+    /// The file `generation` is damaged.
+    #[error("{} is corrupt", .0.display())]
+    GenerationsCorrupt(PathBuf),
     /// The state in this directory began with a snapshot that has no readable membership.
     #[error("{} began with a snapshot that has no readable membership", .0.display())]
     SnapshotWithoutMembers(PathBuf),

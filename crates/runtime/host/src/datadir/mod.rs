@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `identity` | the owner and the first members | `directory`, `identity` |
 //! | `members` | the ids of this directory and of the peers' directories | `members_file` |
+//! | `generation` | how far this directory and the peers' have come | `generations` |
 //! | `wal/` | the log of all groups | `quorate-storage` |
 //! | `state/`, `groups/` | the state machines | `group_files`, `state` |
 //! | `flight/` | flight recordings | `flight_files` |
@@ -20,6 +21,7 @@ mod error;
 pub(crate) mod flight_files;
 pub(crate) mod force_new_cluster;
 mod format_version;
+mod generations;
 pub(crate) mod group_files;
 mod identity;
 pub(crate) mod members_file;
@@ -41,5 +43,6 @@ pub use self::{
 };
 pub(crate) use self::{
     directory::{DataDir, PriorUse},
+    generations::{Generation, Generations, OwnerIds},
     state::{open_bare_state, open_first_bare_state, open_redb, open_state, open_state_of},
 };

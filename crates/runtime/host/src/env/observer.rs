@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use quorate_raft::{GroupId, Mono, NodeId};
+use quorate_raft::{Mono, NodeId};
 
 use super::Clock;
 
@@ -45,10 +45,6 @@ pub enum Observed {
 pub trait Observer: fmt::Debug + Send + Sync {
     /// Records one event. It runs on the Raft and log loops, so it must be quick.
     fn observe(&self, observed: Observed);
-
-    /// The leader of `group` has shown that this member's log lacks entries that it had
-    /// acknowledged. Runs on the Raft loop.
-    fn lost_acknowledged(&self, _group: GroupId) {}
 }
 
 /// An [`Observer`] that discards every event.

@@ -3,12 +3,14 @@
 //! A [`Host`] holds what all groups have in common: disk, clock, transport and the Raft loop's
 //! queue. A [`Replica`] holds one group's part. Their methods put `inputs` into the loops' queues
 //! and read the `status` that the loops publish; the loops themselves are in `raft`, `log` and
-//! `apply`. `peers` has the methods that the transport calls.
+//! `apply`. `peers` has the methods that the transport calls, and `old_copy` ends a member that
+//! runs on an old copy of its directory.
 
 mod config;
 mod inputs;
 mod inspection;
 mod membership_history;
+mod old_copy;
 mod peers;
 mod registry;
 mod replica;
@@ -31,6 +33,7 @@ use quorate_vfs::Vfs;
 pub use self::{
     config::HostConfig,
     inspection::Inspection,
+    old_copy::{GuardSettings, GuardedProgram, OldCopy, OldCopyGuard},
     replica::{Parts, Replica},
     status::{Leadership, RaftStatus},
     tuning::HostTuning,
@@ -38,6 +41,7 @@ pub use self::{
 };
 pub(crate) use self::{
     inputs::{ApplyInput, NewGroup, RaftInput},
+    old_copy::GuardState,
     registry::Replicas,
     waker::InlineDriver,
 };
@@ -74,6 +78,7 @@ pub struct Host {
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) admission: PeerAdmission,
+    pub(crate) old_copy: GuardState,
     pub(crate) tuning: Mutex<HostTuning>,
     pub(crate) raft: Queue<RaftInput>,
     /// The driver of the Raft loop, if it runs on threads.

@@ -65,6 +65,8 @@ pub struct Replica {
     pub(crate) snapshots: Snapshots,
     pub(crate) refusals: Rejections,
     pub(crate) losses: LostAcks,
+    /// The process started with entries of this replica in its log.
+    pub(crate) had_entries: AtomicBool,
     pub(crate) unanswered: Arc<dyn Unanswered>,
     pub(crate) state: Arc<dyn StateSource>,
     /// The membership with which the group began here.
@@ -91,6 +93,7 @@ impl Replica {
             snapshots: Snapshots::new(dir, draw()),
             refusals: Rejections::default(),
             losses: LostAcks::default(),
+            had_entries: AtomicBool::new(false),
             id: host.identity.me,
             host,
             group,
@@ -289,6 +292,12 @@ impl Replica {
     /// Describes, for operators, the peers' messages that this group currently rejects.
     pub fn errors(&self) -> Vec<String> {
         self.refusals.errors(self.host.clock.now())
+    }
+
+    /// Whether a leader's log has contradicted what is committed here. The replica then confirms no
+    /// read, since its state is not the group's.
+    pub fn has_conflict(&self) -> bool {
+        self.refusals.has_conflict()
     }
 
     /// Describes, for operators, why the disk had no room for the snapshot that this replica still

@@ -1,8 +1,8 @@
 //! Members that came back without entries that they had acknowledged.
 //!
-//! An older copy of the data directory was restored, or a disk lost synced data. The member
-//! receives the entries again, but entries whose quorum depended on it may be gone. So the loss is
-//! reported to operators for as long as this process runs.
+//! An older copy of the data directory was restored, or a disk lost synced data. The member ends as
+//! an [old copy](crate::OldCopy), or receives the entries again if its guard is off. Entries whose
+//! quorum depended on it may be gone, so the loss is reported for as long as this process runs.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ fn text(member: NodeId, acknowledged: Index, last: EntryId) -> String {
     let member = member.0;
     let last = last.index;
     format!(
-        "member {member:x} had acknowledged the log up to {acknowledged}, and came back with one that ends at {last}: an older copy of its data directory was put back, or its disk loses data. It gets the entries again; acknowledged writes may be lost"
+        "member {member:x} had acknowledged the log up to {acknowledged}, and came back with one that ends at {last}: an older copy of its data directory was put back, or its disk loses data. Acknowledged writes may be lost"
     )
 }
 

@@ -3,7 +3,11 @@
 //! The main case is a leader whose log conflicts with entries committed here; it resends them for
 //! ever. The first rejection is logged at once, later ones periodically with their count.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use quorate_node::Refused;
@@ -16,7 +20,13 @@ const REFUSAL_LASTS: Duration = Duration::from_secs(10);
 
 /// The latest rejection for each peer.
 #[derive(Debug, Default)]
-pub(crate) struct Rejections(Mutex<BTreeMap<NodeId, Rejection>>);
+pub(crate) struct Rejections {
+    latest: Mutex<BTreeMap<NodeId, Rejection>>,
+    /// A conflict outlasts its leader, since the two histories stay different.
+    conflict: Mutex<Option<(NodeId, Reject)>>,
+    /// Whether there is one, for each read.
+    has_conflict: AtomicBool,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Rejection {
@@ -31,7 +41,7 @@ impl Rejections {
     /// Records a rejection, and logs it if a line is due.
     pub(crate) fn note(&self, now: Mono, refused: Refused) {
         let Refused { from, why, .. } = refused;
-        let mut all = self.0.lock();
+        let mut all = self.latest.lock();
         let first = Rejection { why, last: now, count: 0, pace: WarningThrottle::default() };
         let refusal = all.entry(from).or_insert(first);
         (refusal.why, refusal.last) = (why, now);
@@ -44,12 +54,32 @@ impl Rejections {
         }
     }
 
-    /// Describes the recent rejections for operators.
+    /// Keeps a rejection that is a conflict, until [`Self::end_conflict`].
+    pub(crate) fn keep_conflict(&self, refused: Refused) {
+        if matches!(refused.why, Reject::Conflict { .. }) {
+            *self.conflict.lock() = Some((refused.from, refused.why));
+            self.has_conflict.store(true, SeqCst);
+        }
+    }
+
+    /// A leader's snapshot has replaced the state and the log.
+    pub(crate) fn end_conflict(&self) {
+        *self.conflict.lock() = None;
+        self.has_conflict.store(false, SeqCst);
+    }
+
+    pub(crate) fn has_conflict(&self) -> bool {
+        self.has_conflict.load(SeqCst)
+    }
+
+    /// Describes the recent rejections and a kept conflict for operators.
     pub(crate) fn errors(&self, now: Mono) -> Vec<String> {
         let lasts = |refusal: &Rejection| now.since(refusal.last) <= nanoseconds(REFUSAL_LASTS);
-        let all = self.0.lock();
+        let all = self.latest.lock();
         let lasting = all.iter().filter(|(_, refusal)| lasts(refusal));
-        lasting.filter_map(|(from, refusal)| error(*from, refusal.why)).collect()
+        let mut told: BTreeMap<_, _> = lasting.map(|(from, it)| (*from, it.why)).collect();
+        told.extend(*self.conflict.lock());
+        told.into_iter().filter_map(|(from, why)| error(from, why)).collect()
     }
 }
 
@@ -58,7 +88,7 @@ fn error(from: NodeId, why: Reject) -> Option<String> {
     let from = from.0;
     match why {
         Reject::Conflict { .. } => Some(format!(
-            "this member's log conflicts with that of leader {from:x}: {why}; one of them has lost what it acknowledged (ctl endpoint invariants --cluster compares all)"
+            "this member's log conflicts with that of leader {from:x}: {why}; a member has lost what it acknowledged, and this one may hold the only copy of the lost writes (ctl endpoint invariants --cluster compares all)"
         )),
         Reject::Malformed(_) => Some(format!("messages of peer {from:x} are refused: {why}")),
         // `Reject` may grow.
@@ -95,5 +125,11 @@ mod tests {
             "log conflicts with that of leader ab: entry 17 is committed here with term 3";
         assert!(errors[0].contains(expected), "{errors:?}");
         assert!(refusals.errors(at(140)).is_empty());
+        refusals.keep_conflict(Refused { why: Reject::WindowFull, ..refused });
+        assert!(!refusals.has_conflict());
+        refusals.keep_conflict(refused);
+        assert_eq!((refusals.has_conflict(), refusals.errors(at(140))), (true, errors));
+        refusals.end_conflict();
+        assert_eq!((refusals.has_conflict(), refusals.errors(at(140))), (false, Vec::new()));
     }
 }

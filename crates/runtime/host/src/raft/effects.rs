@@ -14,11 +14,14 @@
 //! This runs on the thread of the round, and blocks on no disk or socket. A write continues in
 //! [`LogLoop`](crate::LogLoop) and, once committed, in [`ApplyLoop`](crate::ApplyLoop).
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use anyhow::Context;
-use quorate_node::{NodeEffects, NodeIo, ReadAnswer};
+use quorate_node::{NodeEffects, NodeIo, ProposeError, ReadAnswer};
 use quorate_raft::{Mono, Notice};
 
 use super::RaftLoop;
+use crate::host::OldCopyGuard;
 use crate::{
     Error,
     env::{Observed, nanoseconds},
@@ -153,7 +156,11 @@ impl RaftLoop {
     }
 
     /// Answers all waiters that share one read of the node.
-    fn answer_read(&mut self, read: ReadAnswer, batch: &mut WakeBatch) {
+    fn answer_read(&mut self, mut read: ReadAnswer, batch: &mut WakeBatch) {
+        // The leader's index says nothing about a state of another history.
+        if self.replicas.get(&read.group).is_some_and(|replica| replica.has_conflict()) {
+            read.result = Err(ProposeError::Faulted);
+        }
         for waiter in self.reads.remove(&read.id).into_iter().flat_map(|(_, waiters)| waiters) {
             if read.result.is_err() {
                 self.host.observer.observe(Observed::ReadFailed);
@@ -185,8 +192,9 @@ impl RaftLoop {
                 (notice, replica)
             {
                 replica.losses.note(member, acknowledged, last);
-                if member == replica.id {
-                    self.host.observer.lost_acknowledged(group);
+                // A replica that was made in this run may get a late heartbeat for its predecessor.
+                if member == replica.id && replica.had_entries.load(Relaxed) {
+                    OldCopyGuard::of(&self.host).note_shortened_log(group);
                 }
             } else {
                 self.notices.log(&*self.host.observer, now, group, notice);
@@ -196,6 +204,10 @@ impl RaftLoop {
         for refused in effects.refused.drain(..) {
             if let Some(replica) = self.replicas.get(&refused.group) {
                 replica.refusals.note(now, refused);
+                // A leader that may lie must not be able to end this member's reads.
+                if self.host.screen().is_none() {
+                    replica.refusals.keep_conflict(refused);
+                }
             }
         }
         for (from, refusal) in effects.unreadable.drain(..) {

@@ -410,7 +410,12 @@ impl RaftLoop {
             // This input only causes a round, which reads the applied indexes by itself.
             RaftInput::Applied => {}
             RaftInput::Send(to, message) => self.effects.send.push((to, message)),
-            RaftInput::Installed(group) => self.log.installed(group),
+            RaftInput::Installed(group) => {
+                self.log.installed(group);
+                if let Some(replica) = self.replicas.get(&group) {
+                    replica.refusals.end_conflict();
+                }
+            }
             RaftInput::Failed(error) => return Err(error),
             RaftInput::Recording(group, waiter) => {
                 waiter.give(Ok(self.node.recording(group)), &mut WakeBatch::default());

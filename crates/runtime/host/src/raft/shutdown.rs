@@ -165,7 +165,8 @@ pub(super) fn reason(error: &anyhow::Error) -> Option<Reason> {
     if error.downcast_ref::<Broken>().is_some() {
         return Some(Reason::Invariant);
     }
-    error.downcast_ref::<AlreadyBootstrapped>().is_none().then_some(Reason::Disk)
+    let is_refused = error.is::<AlreadyBootstrapped>() || error.is::<crate::host::OldCopy>();
+    (!is_refused).then_some(Reason::Disk)
 }
 
 #[cfg(test)]

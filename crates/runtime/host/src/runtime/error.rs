@@ -35,7 +35,8 @@ pub enum StartError {
     /// A group's state does not continue in its log.
     #[error(
         "the state and the log in {} don't belong together: restore the files as this member \
-         left them, or replace the member (`quorate ctl member replace`)",
+         left them, or replace the member (`quorate ctl member replace`). If no majority is left for \
+         that, force a new cluster on another member, or restore a backup",
         data_dir.display()
     )]
     StateAndLogDiffer {

@@ -8,7 +8,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
 };
 
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ use crate::{
         open_redb, open_state_of, open_wal,
     },
     env::{Env, Observed, Observer},
-    host::{Host, HostConfig, RaftInput, Replica, Replicas},
+    host::{GuardState, Host, HostConfig, RaftInput, Replica, Replicas},
     log::{HostLog, LogLoop, OpenLog},
     peers::PeerAdmission,
     queue::{BlockingQueue, Queue},
@@ -108,7 +108,12 @@ impl HostBuilder {
         }
         let forces = forced.is_some();
         let counted = Arc::clone(&observer);
-        let on_sync = SyncObserver::new(move |took| counted.observe(Observed::LogSynced(took)));
+        let old_copy = GuardState::default();
+        let was_synced = Arc::clone(&old_copy.log_was_synced);
+        let on_sync = SyncObserver::new(move |took| {
+            was_synced.store(true, Relaxed);
+            counted.observe(Observed::LogSynced(took));
+        });
         wal.on_sync = Some(on_sync);
         let (log, logs) = open_log(&vfs, wal)?;
         let is_known = |group| logs.contains_key(&group);
@@ -150,6 +155,7 @@ impl HostBuilder {
             observer,
             peers,
             admission,
+            old_copy,
             raft: Queue::default(),
             threads: OnceLock::new(),
             log: Arc::default(),
@@ -388,6 +394,7 @@ impl HostBuilder {
                 force_new_cluster::make_sole_voter(replica.id, &mut start, &mut *log)?;
             }
             remember_members(&replica, &start);
+            replica.had_entries.store(start.log.last_index().0 > 0, Relaxed);
             starts.push(start);
             replicas.insert(replica.group, replica);
         }

@@ -502,6 +502,22 @@ fn whoever_is_no_member_is_told_so_and_heard_of() {
     drop(one);
 }
 
+#[test]
+fn caller_that_is_refused_as_unknown_shows_its_evidence() {
+    for speaks_http in [false, true] {
+        let limits = Limits { speaks_http, ..limits() };
+        let (first, at_first) = listener();
+        let (second, at_second) = listener();
+        let one = start(ONE, first, (NodeId(3), at_second), limits.clone());
+        let (sender, heard) = channel();
+        let take = move |from, body: &[u8], _: &str| _ = sender.send((from, body.to_vec()));
+        one.transport.exchange_evidence(|_| None, take);
+        let two = start(TWO, second, (ONE, at_first), limits);
+        two.transport.exchange_evidence(|to| (to == ONE).then(|| "{seen".into()), |_, _, _| {});
+        assert_eq!(heard.recv_timeout(PATIENCE), Ok((TWO, b"{seen".to_vec())));
+    }
+}
+
 /// The timeout covers the whole handshake: a caller that trickles bytes is closed when it expires,
 /// and holds no slot.
 #[test]

@@ -107,6 +107,9 @@ impl World {
         }
         let sender = self.members.get(from).map(|one| one.id).unwrap_or_default();
         let standing = one.running.as_ref().map(|running| running.outbox.standing(sender));
+        if standing == Some(CallerStanding::Unknown) {
+            self.show_evidence(from, to);
+        }
         if standing.is_some_and(|standing| standing != CallerStanding::Member) {
             return self.after_event(to);
         }
@@ -133,6 +136,19 @@ impl World {
         }
         self.look_at_calls(to, calls, "whoever reads what the members say")?;
         self.after_event(to)
+    }
+
+    /// Sends the frame that follows a handshake in which `to` has refused `from` as unknown.
+    pub(super) fn show_evidence(&self, from: usize, to: usize) {
+        let (Some(caller), Some(callee)) = (self.members.get(from), self.members.get(to)) else {
+            return;
+        };
+        if let (Some(dials), Some(accepts)) = (&caller.running, &callee.running)
+            && let Some(evidence) = dials.handle.evidence_for(callee.id)
+        {
+            callee.tell_time(self.now);
+            accepts.handle.take_evidence(caller.id, &evidence, &dials.handle.own_address());
+        }
     }
 
     /// The mislabelled copy that a faulty leader sends before this snapshot chunk.

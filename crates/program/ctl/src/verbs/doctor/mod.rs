@@ -2,6 +2,7 @@
 
 mod checklist;
 mod comparison;
+mod data;
 mod survey;
 
 use std::{
@@ -41,6 +42,9 @@ struct Diagnosis {
     processes: BTreeMap<String, ProcessHealth>,
     /// The error of each process without a report.
     unanswered: BTreeMap<String, String>,
+    /// The given endpoints, by their members.
+    #[serde(skip)]
+    endpoints: BTreeMap<u64, String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,6 +69,9 @@ pub(crate) async fn run(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+    let hashes = data::compare_hashes(session, &diagnosis.processes, &diagnosis.endpoints).await;
+    diagnosis.add_report(hashes, None);
+    diagnosis.findings.shared_sort_by_key(|it| Reverse(it.finding.severity));
     let mut fails_from = Severity::Critical;
     if is_production {
         diagnosis.add_checklist(&ClusterFacts::ask(session).await);
@@ -83,8 +90,8 @@ pub(crate) async fn run(
 }
 
 impl Diagnosis {
-    fn of(Survey { reports, mut clocks, unanswered }: Survey) -> Self {
-        let mut this = Self::default();
+    fn of(Survey { reports, mut clocks, unanswered, endpoints }: Survey) -> Self {
+        let mut this = Self { endpoints, ..Self::default() };
         for (mut name, process) in reports {
             // etcd lets members share a name.
             if this.processes.contains_key(&name) {
@@ -103,6 +110,7 @@ impl Diagnosis {
             this.processes.insert(name, process);
         }
         this.add_report(comparison::examine(&this.processes), None);
+        this.add_report(data::compare_revisions(&this.processes), None);
         for (name, CallError { text: why, cause, .. }) in unanswered {
             let what = format!("{name} gave no report: {why}");
             let finding = if cause == Cause::CertificateExpired {

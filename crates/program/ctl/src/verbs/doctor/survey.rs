@@ -28,6 +28,8 @@ pub(super) struct Survey {
     pub(super) clocks: Vec<(String, ClockOffset)>,
     /// The names of the processes without a report, each with the reason.
     pub(super) unanswered: Vec<(String, CallError)>,
+    /// The given endpoints that answered, by their members.
+    pub(super) endpoints: BTreeMap<u64, String>,
 }
 
 /// The part of an adviser's status that `doctor` shows.
@@ -59,6 +61,7 @@ impl Survey {
         if given.is_empty() {
             return survey.without_reports(session, failed).await.map(|()| survey);
         }
+        survey.endpoints = given.iter().map(|(at, it)| (it.0.member, at.clone())).collect();
         let known = survey.ask_members(session, &given).await;
         survey.ask_stores(session, &given).await;
         for (endpoint, timed) in given.into_iter().filter(|it| !known.contains(&it.1.0.member)) {
@@ -235,7 +238,7 @@ async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answe
 }
 
 /// Runs the calls concurrently, and returns their results in order.
-async fn all_at_once<T: Send + 'static>(
+pub(super) async fn all_at_once<T: Send + 'static>(
     calls: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {
     let mut answers = Vec::new();

@@ -1,0 +1,43 @@
+//! The server's side of the host's [guard](OldCopyGuard) against an old copy of the directory.
+
+use quorate_etcd_member::{Bug, ServerConfig};
+use quorate_host::{GuardSettings, GuardedProgram, OldCopyGuard};
+use quorate_node::PeerMessage;
+use quorate_raft::NodeId;
+
+use super::Shared;
+
+/// The command version of the first release whose servers count generations.
+const ANSWERING_VERSION: u8 = 8;
+
+/// Switches the guard of member `me` on, unless its mode rules that out.
+///
+/// # Errors
+/// Those of [`OldCopyGuard::open`].
+pub(crate) fn open(guard: &OldCopyGuard, config: &ServerConfig, me: NodeId) -> anyhow::Result<()> {
+    // Without syncs, one power cut would make old copies of all members. And an accountable member
+    // must not end on the word of one peer, which may lie.
+    if config.unsafe_no_fsync || config.is_accountable || config.makes(Bug::GenerationsIgnored) {
+        return Ok(());
+    }
+    #[cfg(feature = "mutants")]
+    if config.breaks.no_fsync {
+        return Ok(());
+    }
+    guard.open(GuardSettings {
+        name: format!("{:x}", me.0),
+        answering_version: Some(ANSWERING_VERSION),
+        writes_in_jobs: true,
+        bears_damage: true,
+    })
+}
+
+impl GuardedProgram for Shared {
+    fn deliver_held(&self, from: NodeId, message: PeerMessage) {
+        self.host.take_peer_message(from, message);
+    }
+
+    fn peer_name(&self, peer: NodeId) -> String {
+        format!("{:x}", peer.0)
+    }
+}

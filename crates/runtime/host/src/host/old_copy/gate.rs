@@ -1,0 +1,58 @@
+//! Holds a peer's messages after a start, until that peer has confirmed the start.
+
+use std::collections::BTreeMap;
+
+use quorate_node::PeerMessage;
+use quorate_raft::{Mono, NodeId};
+
+/// The most bytes held for one peer. Raft resends what does not fit.
+const HELD_BYTES_MAX: u64 = 4 << 20;
+/// The cost of a held message beside its content, in bytes.
+const HELD_MESSAGE_BYTES: u64 = 256;
+
+/// Decides whose messages reach the groups.
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    /// This is an old copy: no group gets another message.
+    pub(super) is_shut: bool,
+    /// The peers that may know an earlier run, and have not confirmed this start.
+    pub(super) awaited: BTreeMap<NodeId, Held>,
+}
+
+/// The messages of one awaited peer.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    /// The arrival of the first message.
+    pub(super) since: Option<Mono>,
+    /// The peer has shown what it knows, and only its disk has yet to store this start.
+    pub(super) has_answered: bool,
+    pub(super) messages: Vec<PeerMessage>,
+    bytes: u64,
+}
+
+impl Held {
+    /// Returns whether it is the first message.
+    pub(super) fn push(&mut self, now: Mono, message: PeerMessage) -> bool {
+        let bytes = self.bytes + message.content_bytes() + HELD_MESSAGE_BYTES;
+        if bytes <= HELD_BYTES_MAX {
+            self.bytes = bytes;
+            self.messages.push(message);
+        }
+        let is_first = self.since.is_none();
+        self.since.get_or_insert(now);
+        is_first
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_messages_are_bounded() {
+        let mut held = Held::default();
+        let firsts = (0..20_000).filter(|at| held.push(Mono(*at), PeerMessage::Alive)).count();
+        assert_eq!((firsts, held.since), (1, Some(Mono(0))));
+        assert_eq!(held.messages.len() as u64, HELD_BYTES_MAX / HELD_MESSAGE_BYTES);
+    }
+}

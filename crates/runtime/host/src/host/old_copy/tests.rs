@@ -1,0 +1,287 @@
+//! One guard, whose peer the test plays.
+
+use std::time::Duration;
+
+use quorate_node::{DirectoryId, PeerInfo};
+use quorate_raft::{Message, Term};
+use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
+
+use super::*;
+use crate::{
+    SYSTEM_GROUP,
+    datadir::Generation,
+    testing::{SteppedProcess, TWO},
+};
+
+const STEP: Duration = Duration::from_nanos(STEP_INTERVAL_NS);
+const ANSWERS: u8 = 2;
+
+/// A process with its guard, and the number of held messages that were passed on.
+struct Guarded {
+    process: SteppedProcess,
+    guard: OldCopyGuard,
+    delivered: Mutex<usize>,
+}
+
+impl GuardedProgram for Guarded {
+    fn deliver_held(&self, _: NodeId, _: PeerMessage) {
+        *self.delivered.lock() += 1;
+    }
+
+    fn peer_name(&self, _: NodeId) -> String {
+        "two".into()
+    }
+}
+
+fn settings() -> GuardSettings {
+    GuardSettings {
+        name: "one".into(),
+        answering_version: Some(ANSWERS),
+        writes_in_jobs: true,
+        bears_damage: true,
+    }
+}
+
+/// The starts of a peer that has drawn these numbers.
+fn starts(nonces: &[u64]) -> Vec<Generation> {
+    let mut generations = Generations::default();
+    for nonce in nonces {
+        generations.begin(*nonce);
+    }
+    generations.own
+}
+
+impl Guarded {
+    /// Starts after a power cut, with the guard off.
+    fn off(vfs: &MemoryVfs) -> Self {
+        vfs.crash(CrashStyle::LoseAll, 0);
+        let process = SteppedProcess::start(vfs);
+        let guard = OldCopyGuard::of(&process.host);
+        Self { process, guard, delivered: Mutex::default() }
+    }
+
+    fn start(vfs: &MemoryVfs, nonce: u64) -> Self {
+        let this = Self::off(vfs);
+        this.guard.open(settings()).unwrap();
+        this.guard.count_start(nonce).unwrap();
+        this.meet(ANSWERS);
+        this
+    }
+
+    fn meet(&self, command_version: u8) {
+        self.process.host.admits(TWO, PeerInfo { directory: DirectoryId(9), command_version });
+    }
+
+    fn hear(&self, starts: Vec<Generation>, known: Option<Generation>) {
+        let statement = Statement { wants_reply: true, starts, known };
+        assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
+    }
+
+    /// Takes the statements that were sent.
+    fn said(&self) -> Vec<Statement> {
+        let statement = |(_, message)| {
+            let PeerMessage::ServiceRequest { body, .. } = message else { return None };
+            Statement::decode(&body)
+        };
+        self.process.env.wire.take().into_iter().filter_map(statement).collect()
+    }
+
+    fn shown(&self) -> Generation {
+        self.guard.send_statement(TWO, false);
+        self.said().pop().unwrap().starts.pop().unwrap()
+    }
+
+    fn passes_message(&self) -> bool {
+        let message = Message::TimeoutNow { term: Term(1) };
+        self.guard.screen(self, TWO, PeerMessage::Raft { group: SYSTEM_GROUP, message }).is_some()
+    }
+
+    fn tick_after(&self, time: Duration) {
+        self.process.env.pass(time);
+        self.guard.tick(self);
+    }
+
+    fn write_log(&self) {
+        self.guard.state().log_was_synced.store(true, Relaxed);
+    }
+
+    fn run_jobs(&self) {
+        self.process.env.jobs.begin();
+    }
+
+    fn end(&mut self) -> Option<OldCopy> {
+        Some(self.process.raft.round().err()?.downcast().unwrap())
+    }
+}
+
+#[test]
+fn old_copy_takes_no_message_and_remembers_the_evidence() {
+    let vfs = MemoryVfs::new();
+    drop(Guarded::start(&vfs, 1));
+    let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
+    let later = Guarded::start(&vfs, 2).shown();
+    let mut old = Guarded::start(&copy, 3);
+    assert!(!old.passes_message());
+    old.hear(starts(&[7]), Some(later));
+    old.hear(starts(&[7]), Some(old.shown()));
+    assert!(!old.passes_message());
+    old.run_jobs();
+    let error = old.end().unwrap();
+    assert!(error.is_stored && error.cause.contains("member two has seen it"), "{error}");
+    assert_eq!(*old.delivered.lock(), 0);
+    drop(old);
+    let refusal = Guarded::off(&copy).guard.open(settings()).unwrap_err();
+    assert_eq!(refusal.downcast::<OldCopy>().unwrap().cause, error.cause);
+}
+
+#[test]
+fn messages_wait_until_the_peer_has_shown_what_it_knows() {
+    let vfs = MemoryVfs::new();
+    let earlier = Guarded::start(&vfs, 1).shown();
+    let one = Guarded::start(&vfs, 2);
+    assert!(!one.passes_message());
+    one.tick_after(Duration::from_mins(1));
+    assert_eq!(one.said().iter().filter(|it| it.wants_reply).count(), 2);
+    assert_eq!(*one.delivered.lock(), 0, "a silent peer may know better");
+    one.hear(starts(&[7]), Some(one.shown()));
+    assert!(*one.delivered.lock() == 1 && one.passes_message());
+    drop(one);
+
+    // The peer's disk hangs, so it never confirms the start.
+    let one = Guarded::start(&vfs, 3);
+    assert!(!one.passes_message());
+    one.hear(starts(&[7]), Some(earlier));
+    one.tick_after(Duration::from_millis(999));
+    assert!(!one.passes_message());
+    one.tick_after(Duration::from_millis(1));
+    assert!(*one.delivered.lock() == 2 && one.passes_message());
+}
+
+#[test]
+fn peer_without_a_guard_holds_nothing_up() {
+    let vfs = MemoryVfs::new();
+    let known = Guarded::start(&vfs, 1).shown();
+    let one = Guarded::start(&vfs, 2);
+    one.meet(ANSWERS - 1);
+    one.guard.greet(TWO);
+    assert!(one.passes_message() && one.said().is_empty(), "an earlier release gets no statement");
+    drop(one);
+
+    let mut off = Guarded::off(&vfs);
+    off.hear(starts(&[7]), Some(known));
+    let answer = off.said().pop().unwrap();
+    off.run_jobs();
+    assert!(off.passes_message() && off.end().is_none());
+    drop(off);
+    let one = Guarded::start(&vfs, 3);
+    one.hear(answer.starts, answer.known);
+    assert!(one.passes_message());
+}
+
+#[test]
+fn peer_start_is_confirmed_once_it_is_durable() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::start(&vfs, 1);
+    let known = |one: &Guarded| one.said().pop().unwrap().known;
+    one.hear(starts(&[7, 8]), None);
+    assert_eq!(known(&one), None);
+    one.run_jobs();
+    assert_eq!(known(&one), starts(&[7, 8]).pop());
+    drop(one);
+    let one = Guarded::start(&vfs, 2);
+    one.hear(starts(&[7, 9, 10]), None);
+    one.run_jobs();
+    assert_eq!((known(&one), one.guard.old_peers()), (starts(&[7, 8]).pop(), [TWO].into()));
+    one.hear(starts(&[7, 8, 11]), None);
+    assert!(one.guard.old_peers().is_empty());
+}
+
+#[test]
+fn step_follows_only_a_write_and_is_shown_once_it_is_durable() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::start(&vfs, 1);
+    one.guard.state().log_was_synced.store(false, Relaxed);
+    let calls = vfs.counts();
+    one.tick_after(STEP);
+    one.run_jobs();
+    assert_eq!(vfs.counts(), calls);
+    for step in 0..2 {
+        one.write_log();
+        one.tick_after(STEP / 2);
+        assert_eq!(one.shown().step, step.min(1));
+        one.run_jobs();
+        assert_eq!(one.shown().step, 1, "the second write is too early for another");
+    }
+}
+
+#[test]
+fn full_disk_ends_no_member_and_accuses_none() {
+    let vfs = MemoryVfs::new();
+    let first = Guarded::start(&vfs, 1).shown();
+    let mut one = Guarded::off(&vfs);
+    vfs.set_faults(Faults { capacity_bytes: Some(0), ..Faults::default() });
+    one.guard.open(settings()).unwrap();
+    one.guard.count_start(2).unwrap();
+    one.write_log();
+    one.tick_after(STEP);
+    one.hear(starts(&[7]), Some(first));
+    one.run_jobs();
+    let said = one.said().pop().unwrap();
+    assert_eq!((said.starts, said.known), (vec![first], starts(&[7]).pop()));
+    assert!(one.passes_message() && one.end().is_none());
+    vfs.set_faults(Faults::default());
+    one.tick_after(STEP);
+    one.run_jobs();
+    assert_eq!(one.said().pop().unwrap().starts, starts(&[1, 2]));
+}
+
+#[test]
+fn power_cut_at_any_call_loses_no_generation_that_was_shown() {
+    for (cut, style) in (0..20).flat_map(|cut| CrashStyle::ALL.map(|style| (cut, style))) {
+        let vfs = MemoryVfs::new();
+        let one = Guarded::start(&vfs, 1);
+        let power_off_at_call = Some(vfs.counts().total + cut);
+        vfs.set_faults(Faults { power_off_at_call, ..Faults::default() });
+        for _ in 0..2 {
+            one.write_log();
+            one.tick_after(STEP);
+            one.run_jobs();
+        }
+        let shown = one.shown();
+        vfs.crash(style, cut);
+        vfs.set_faults(Faults::default());
+        drop(one);
+        let mut next = Guarded::start(&vfs, 2);
+        next.hear(starts(&[7]), Some(shown));
+        next.run_jobs();
+        assert!(next.end().is_none(), "cut at call {cut}, {style:?}");
+    }
+}
+
+#[test]
+fn unknown_caller_is_believed_only_with_the_id_of_the_directory() {
+    let mut one = Guarded::start(&MemoryVfs::new(), 1);
+    let directory = one.process.host.peer_info().directory;
+    let later = Generation::decode(&mut &[9; 24][..]).unwrap();
+    let take = |one: &mut Guarded, directory, known| {
+        one.guard.take_evidence("three", &Evidence { directory, known }.encode(), "three:2380");
+        // The disk hangs, and a lone voter would go on serving.
+        one.tick_after(Duration::from_secs(1));
+        one.end()
+    };
+    assert!(take(&mut one, DirectoryId(directory.0 + 1), later).is_none());
+    let reached = one.shown();
+    assert!(take(&mut one, directory, reached).is_none());
+    let error = take(&mut one, directory, later).unwrap();
+    assert_eq!((error.caller_address.as_deref(), error.is_stored), (Some("three:2380"), false));
+}
+
+#[test]
+fn damaged_file_is_refused_or_counts_as_none() {
+    let vfs = MemoryVfs::new();
+    drop(Guarded::start(&vfs, 1));
+    vfs.put("data/generation".as_ref(), b"rot");
+    let strict = GuardSettings { bears_damage: false, ..settings() };
+    assert!(Guarded::off(&vfs).guard.open(strict).unwrap_err().is::<DataDirError>());
+    assert_eq!(Some(Guarded::start(&vfs, 2).shown()), starts(&[2]).pop());
+}
