@@ -29,7 +29,8 @@ impl RaftLoop {
         self.calls_ended_at = now;
         self.active.end_waits(Some(now));
         let mut batch = WakeBatch::default();
-        for waiter in std::mem::take(&mut self.reads).into_values().flatten() {
+        for waiter in std::mem::take(&mut self.reads).into_values().flat_map(|(_, waiters)| waiters)
+        {
             self.host.observer.observe(Observed::ReadFailed);
             waiter.give(Err(ProposeError::Timeout.into()), &mut batch);
         }
