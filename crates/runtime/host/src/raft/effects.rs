@@ -21,11 +21,10 @@ use quorate_node::{NodeEffects, NodeIo, ProposeError, ReadAnswer};
 use quorate_raft::{Mono, Notice};
 
 use super::RaftLoop;
-use crate::host::OldCopyGuard;
 use crate::{
     Error,
     env::{Observed, nanoseconds},
-    host::ApplyInput,
+    host::{ApplyInput, OldCopyGuard},
     oneshot::WakeBatch,
     requests::Milestone,
     snapshot::Snapshots,
