@@ -15,6 +15,7 @@
 mod batch;
 mod files;
 mod memory;
+mod range;
 mod replicated;
 mod seeking;
 mod sorted_run;
@@ -31,6 +32,7 @@ pub use batch::Batch;
 use bytes::Bytes;
 pub use files::{ExportLimits, FileExport, FileImport, IMPORTED_SUFFIX};
 pub use memory::{MemoryEngine, is_empty_range};
+pub use range::TableRange;
 pub use replicated::{
     Carry, PROTECTION_PREFIX, ReplicatedRows, RowMap, assert_carried, protection_key, protections,
 };
@@ -274,6 +276,12 @@ pub trait View: Send + Sync + fmt::Debug {
         None
     }
 
+    /// The key ranges of that corruption, if [`Engine::replace_range`] can repair them. Each
+    /// table's ranges ascend.
+    fn damaged_ranges(&self) -> Vec<TableRange> {
+        Vec::new()
+    }
+
     /// The files that hold `tables` in this view; `None` if the engine cannot give them, or knows
     /// of damage. Never waits for the disk.
     ///
@@ -396,6 +404,15 @@ pub trait Engine: Send + fmt::Debug {
     /// Makes the next steps of compaction drop all that was deleted or overwritten before the last
     /// flush.
     fn begin_full_compaction(&mut self) {}
+
+    /// Repairs damage in one atomic, durable step: removes all of `range` without reading it, and
+    /// applies `batch`, which has the rows that it held. The size of the live data stays.
+    ///
+    /// # Errors
+    /// As [`Engine::commit`]; or this kind of engine cannot.
+    fn replace_range(&mut self, _range: &TableRange, _batch: Batch) -> Result<(), Error> {
+        Err(Error::Backend { location: "engine".into(), what: "it repairs no range".into() })
+    }
 
     /// Begins to replace the whole content in place; `None` if this engine cannot.
     fn begin_load(&mut self) -> Option<Box<dyn BulkLoad + '_>> {

@@ -236,7 +236,7 @@ impl Lsm {
     ) -> Result<(), Error> {
         let of_table = |table| clear.iter().filter(move |range| range.table == table);
         let tables: BTreeSet<_> = clear.iter().map(|range| range.table).collect();
-        let spans = |table| (table, union(of_table(table).map(TableRange::span)));
+        let spans = |table| (table, union(of_table(table).map(Span::of)));
         let clear: Ranges = tables.into_iter().map(spans).collect();
         let ingested = files.within(&self.store.directory, &clear)?;
         self.refresh()?;
@@ -521,6 +521,10 @@ impl Engine for Lsm {
 
     fn next_compaction(&mut self) -> Result<Option<Flush>, Error> {
         Self::next_compaction(self)
+    }
+
+    fn replace_range(&mut self, range: &TableRange, batch: Batch) -> Result<(), Error> {
+        self.replace(std::slice::from_ref(range), IngestFiles::default(), batch)
     }
 
     fn begin_full_compaction(&mut self) {

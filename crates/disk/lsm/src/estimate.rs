@@ -31,7 +31,7 @@ fn memory_runs<'a>(
     content: &'a Content,
     range: &'a TableRange,
 ) -> impl Iterator<Item = (&'a MemoryRun, Span<'a>)> {
-    content.pieces(range.table, range.span()).into_iter().flat_map(|piece| {
+    content.pieces(range.table, Span::of(range)).into_iter().flat_map(|piece| {
         let runs = content.memtables_of(piece).flat_map(|memtable| memtable.runs(range.table));
         runs.map(move |run| (run, piece.keys))
     })
@@ -42,7 +42,7 @@ fn segments<'a>(
     content: &'a Content,
     range: &'a TableRange,
 ) -> impl Iterator<Item = (&'a Arc<Segment>, Span<'a>)> {
-    content.pieces(range.table, range.span()).into_iter().flat_map(|piece| {
+    content.pieces(range.table, Span::of(range)).into_iter().flat_map(|piece| {
         let runs = content.runs_of(range.table, piece);
         runs.flat_map(move |run| overlapping(run, piece.keys)).map(move |it| (it, piece.keys))
     })
@@ -50,7 +50,7 @@ fn segments<'a>(
 
 pub(crate) fn size(content: &Content, range: &TableRange) -> Result<RangeSize, Error> {
     let mut tally: Tally = memory_runs(content, range).map(|(run, span)| run.tally(span)).sum();
-    for (key, value) in content.memtable.recent(range.table, range.span(), None) {
+    for (key, value) in content.memtable.recent(range.table, Span::of(range), None) {
         tally.count(key, value);
     }
     for (segment, span) in segments(content, range) {
@@ -60,7 +60,7 @@ pub(crate) fn size(content: &Content, range: &TableRange) -> Result<RangeSize, E
 }
 
 pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<Vec<u8>>, Error> {
-    let span = range.span();
+    let span = Span::of(range);
     let total = size(content, range)?.bytes;
     let stride = (total / SAMPLES).max(1);
     // Stored keys, each with the bytes from it up to the next sample of the same run.

@@ -2,29 +2,7 @@
 
 use std::cmp::Ordering;
 
-use quorate_engine::{Table, VERSION_BYTES};
-
-/// The keys of one table from `start` up to, but without, `end`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TableRange {
-    /// The table.
-    pub table: Table,
-    /// The first key.
-    pub start: Vec<u8>,
-    /// The first key behind the range; `None` for the rest of the table.
-    pub end: Option<Vec<u8>>,
-}
-
-impl TableRange {
-    /// All keys of `table`.
-    pub fn all(table: Table) -> Self {
-        Self { table, start: Vec::new(), end: None }
-    }
-
-    pub(crate) fn span(&self) -> Span<'_> {
-        Span { start: &self.start, end: self.end.as_deref() }
-    }
-}
+use quorate_engine::{TableRange, VERSION_BYTES};
 
 /// A half-open range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +13,10 @@ pub(crate) struct Span<'a> {
 
 impl<'a> Span<'a> {
     pub(crate) const ALL: Span<'static> = Span { start: &[], end: None };
+
+    pub(crate) fn of(range: &'a TableRange) -> Self {
+        Self { start: &range.start, end: range.end.as_deref() }
+    }
 
     pub(crate) fn new(start: &'a [u8], end: &'a [u8]) -> Self {
         Self { start, end: Some(end) }

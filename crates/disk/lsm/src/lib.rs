@@ -44,13 +44,14 @@ mod transfer;
 mod tree;
 mod view;
 
+pub use quorate_engine::TableRange;
+
 pub use self::{
     config::{CONCURRENT_COMPACTIONS, LsmConfig, LsmResources},
     engine::Lsm,
     estimate::RangeSize,
     ingest::{IngestFiles, IngestWriter},
     inspect::{LevelStats, LsmReader},
-    keys::TableRange,
     monitor::{LsmMonitor, LsmStats, RateLimiter},
     scrub::Scrub,
     transfer::TableImport,

@@ -99,7 +99,7 @@ impl Content {
     pub(crate) fn damaged(&self) -> Vec<TableRange> {
         let mut left = Vec::new();
         for range in self.files.damaged() {
-            let pieces = self.pieces(range.table, range.span()).into_iter();
+            let pieces = self.pieces(range.table, Span::of(&range)).into_iter();
             let stored =
                 pieces.filter(|it| it.depth == self.layers.len()).map(|it| it.keys.to_buf());
             left.extend(stored.map(|it| TableRange { start: it.start, end: it.end, ..range }));
@@ -387,6 +387,10 @@ impl View for LsmView {
 
     fn damage(&self) -> Option<Error> {
         self.content.tree(self.content.damaged().first()?.table)?.first_damage()
+    }
+
+    fn damaged_ranges(&self) -> Vec<TableRange> {
+        self.content.damaged()
     }
 
     fn export_files(

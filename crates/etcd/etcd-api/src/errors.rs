@@ -98,6 +98,7 @@ fn untagged_status(error: &ServerError) -> Status {
         ServerError::Applied(_) => return Status::unknown(format!("etcdserver: {error}")),
         // Clients of etcd retry after `Unavailable`.
         ServerError::ViewTakenBack
+        | ServerError::Damaged(_)
         | ServerError::PermissionsChanged
         | ServerError::CatchingUp(_) => {
             return Status::new(Code::Unavailable, format!("etcdserver: {error}"));

@@ -183,3 +183,10 @@ impl Error {
         }
     }
 }
+
+impl Error {
+    /// Whether stored bytes have failed their check.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Engine(engine::Error::Corrupt { .. }))
+    }
+}

@@ -16,6 +16,7 @@
 //! | `reader`, `read`, `cache` | [`Reader`], and the reads of keys |
 //! | `mvcc`, `schema`, `purge` | the versions of keys, their rows, and their removal after a compaction |
 //! | [`watch`], [`lessor`], [`auth`] | watches, the expiry of leases, users and roles |
+//! | [`repair`] | a damaged key range, from another member's rows |
 //! | `quotas` | the usage of each prefix that has a quota |
 //! | `cluster` | members, stores, alarms, settings, the feature level |
 //! | `questions` | who changed what, and what takes space |
@@ -49,6 +50,7 @@ mod questions;
 mod quotas;
 mod read;
 mod reader;
+pub mod repair;
 mod schema;
 pub mod standby;
 mod store;

@@ -184,6 +184,10 @@ impl Reader {
         &self.view
     }
 
+    pub(crate) fn state(&self) -> &State {
+        &self.state
+    }
+
     /// Whether all compacted versions are purged.
     pub(crate) fn is_purged(&self) -> bool {
         !crate::purge::is_due(&self.state)

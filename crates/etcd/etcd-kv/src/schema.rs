@@ -322,6 +322,25 @@ impl KeyMeta {
         Self { rev, ..Self::ABSENT }
     }
 
+    /// The metadata of the change that has this row in `rev`.
+    pub(crate) fn of_pair(rev: Rev, tombstone: bool, pair: &KeyValue) -> Self {
+        if tombstone {
+            return Self::deletion(rev);
+        }
+        let KeyValue { create_revision, version, lease, .. } = *pair;
+        let pair_bytes = prost::Message::encoded_len(pair);
+        Self { rev, create_revision, version, lease, tombstone, pair_bytes }
+    }
+
+    /// Whether this stored entry agrees with `other`, as far as it records the pair's size.
+    pub(crate) fn describes_same_change(&self, other: &Self) -> bool {
+        *self
+            == Self {
+                pair_bytes: if self.pair_bytes == 0 { 0 } else { other.pair_bytes },
+                ..*other
+            }
+    }
+
     /// The value of an `idx` entry.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(24);

@@ -17,7 +17,7 @@ use quorate_etcd_api::open_views::STREAMS_SPARED;
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory, StorageSettings};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
-use quorate_host::{Error, IDLE_PAUSE, Inspection, Waiter, nanoseconds};
+use quorate_host::{IDLE_PAUSE, Waiter, nanoseconds};
 use quorate_node::Scope;
 use quorate_raft::Mono;
 
@@ -26,6 +26,7 @@ use crate::maintenance::{
     CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
 };
 use crate::members::{MembersMonitor, Removed, changes, health_check};
+use crate::repair::DamageWatch;
 use crate::shared::{MachineInput, Shared, standby_seen};
 use crate::{leases, members, new_cluster, readiness, room};
 
@@ -34,11 +35,6 @@ use crate::{leases, members, new_cluster, readiness, room};
 const STATE_FILE_QUOTAS_MAX: u64 = 2;
 /// Old views may pin this many times `--memtable-bytes` in memory.
 const OLD_MEMTABLES_MAX: u64 = 32;
-/// How long a member with known damage leads, if reelected, before its second leadership transfer.
-/// The pause then grows.
-const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
-/// The longest such pause.
-const HAND_OVER_PAUSE_MAX: Duration = Duration::from_hours(1);
 
 /// How long automatic compaction waits for a trough of the load, at most.
 const COMPACTION_WAIT: Duration = Duration::from_hours(2);
@@ -65,11 +61,7 @@ pub struct LeaderTasks {
     ran_at: Mono,
     /// The number of ticks as leader.
     ticks: usize,
-    /// With known damage: what the log-structured engine remembered of it at the start.
-    tolerated_damage: Option<String>,
-    /// With known damage: the time of the next leadership transfer, and the pause after it.
-    hands_over_at: Mono,
-    hand_over_pause: Duration,
+    damage_watch: DamageWatch,
 }
 
 impl LeaderTasks {
@@ -78,9 +70,8 @@ impl LeaderTasks {
         let leader_monitor = LeaderMonitor::default();
         let disk_monitor = DiskMonitor::default();
         let members_monitor = MembersMonitor::default();
-        let damage = shared.config.known_damage.as_ref().and(shared.state.reader.load().damage());
         Self {
-            tolerated_damage: damage.map(|damage| damage.to_string()),
+            damage_watch: DamageWatch::new(&shared),
             space_monitor: SpaceMonitor::start(&shared),
             corruption_monitor: CorruptionMonitor::default(),
             shared,
@@ -93,8 +84,6 @@ impl LeaderTasks {
             was_disk_low: false,
             ran_at: Mono(0),
             ticks: 0,
-            hands_over_at: Mono(0),
-            hand_over_pause: HAND_OVER_PAUSE,
         }
     }
 
@@ -134,6 +123,7 @@ impl LeaderTasks {
             || !readiness.serves()
             || host.log_busy_for().is_some()
             || state.reader.load().is_out_of_space()
+            || self.damage_watch.is_repairing()
             || self.corruption_monitor.is_comparing()
             || (replica.status.leads().is_some() && has_leaders_timers())
     }
@@ -146,6 +136,11 @@ impl LeaderTasks {
         self.shared.host.tick();
         self.shared.old_copy.tick(&*self.shared);
         room::tick(&self.shared);
+        self.damage_watch.tick(&self.shared);
+        // Such a state knows neither users nor settings, so nothing may be decided by it.
+        if self.shared.state.reader.load().is_incomplete() {
+            return self.members_monitor.tick(&self.shared);
+        }
         readiness::tick(&self.shared);
         new_cluster::raise(&self.shared, Box::new(|_| ()));
         self.shared.auth_index.observe(&self.shared.state.reader.load());
@@ -156,14 +151,12 @@ impl LeaderTasks {
         space_alarm::tick(&self.shared);
         self.space_monitor.tick(&self.shared);
         self.corruption_monitor.tick(&self.shared);
-        self.end_if_damaged();
         self.tell_directories();
         self.members_monitor.tick(&self.shared);
         health_check::tick(&self.shared);
         standby_seen::tick(&self.shared);
         let leads = self.shared.replica.status.leads();
         if let Some(term) = leads {
-            self.hand_over_if_damaged();
             leases::expire_and_checkpoint(&self.shared, term);
             self.ticks = self.ticks.wrapping_add(1);
             changes::set_lease(&self.shared);
@@ -277,37 +270,6 @@ impl LeaderTasks {
                 "canceled client streams that pinned old states"
             );
         }
-    }
-
-    /// Stops the member if a read found damage, which that read only reported to its client. The
-    /// next start can handle it, as can a snapshot that is being received.
-    fn end_if_damaged(&self) {
-        if self.shared.replica.receives_snapshot() {
-            return;
-        }
-        if let Some(damage) = self.shared.state.reader.load().damage()
-            && self.tolerated_damage != Some(damage.to_string())
-        {
-            self.shared.host.end(anyhow::Error::new(damage).context("read the state"));
-        }
-    }
-
-    /// Transfers leadership away if this member has a damaged file: at once, then with growing
-    /// pauses, since the others may be damaged too.
-    fn hand_over_if_damaged(&mut self) {
-        let now = self.shared.host.clock.now();
-        if self.shared.config.known_damage.is_none() || now < self.hands_over_at {
-            return;
-        }
-        self.hands_over_at = now.after(nanoseconds(self.hand_over_pause));
-        self.hand_over_pause = (self.hand_over_pause * 4).min(HAND_OVER_PAUSE_MAX);
-        let server = Arc::clone(&self.shared);
-        let seen = move |seen: Result<Inspection, Error>| {
-            if let Some(to) = seen.ok().as_ref().and_then(changes::successor) {
-                server.replica.transfer_leader(to);
-            }
-        };
-        self.shared.replica.inspect(Waiter::Call(Box::new(seen)));
     }
 
     /// Proposes the directories that only this member knows. A member that was down then learns

@@ -26,6 +26,7 @@
 //! | `handle` | [`Handle`]: the backend of `quorate-etcd-api`, and the entry points for peers |
 //! | `leader_tasks` | the periodic tasks |
 //! | `apply` | the state machine, and the order in which its results become visible |
+//! | `repair` | fetches damaged key ranges of the state from the peers |
 //! | `upgrade`, `new_cluster` | the feature level |
 //! | `peer_calls` | serves calls between members |
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
@@ -56,6 +57,7 @@ mod metrics;
 mod new_cluster;
 mod peer_calls;
 mod readiness;
+mod repair;
 mod room;
 mod serve;
 mod shared;

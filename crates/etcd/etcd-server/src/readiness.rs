@@ -74,6 +74,8 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
         PAUSED.to_owned()
     } else if shared.replica.receives_snapshot() {
         "it is receiving a snapshot".to_owned()
+    } else if shared.damage.is_stalled.load(SeqCst) {
+        "its state is damaged, and it waits for another member's copy; its log says more".to_owned()
     } else if status.leader().is_some()
         && shared.readiness.has_caught_up()
         && initial_auth::due(shared).is_some()
@@ -126,7 +128,8 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
 
 /// Asks for the linearizable read, or publishes after it, unless either is under way.
 fn advance(shared: &Arc<Shared>) {
-    if shared.readiness.is_busy.swap(true, SeqCst) {
+    // An incomplete state knows no users.
+    if shared.state.reader.load().is_incomplete() || shared.readiness.is_busy.swap(true, SeqCst) {
         return;
     }
     if shared.readiness.has_caught_up() {

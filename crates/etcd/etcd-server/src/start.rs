@@ -4,10 +4,12 @@
 use std::sync::{Arc, atomic::AtomicBool};
 
 use parking_lot::Mutex;
+use quorate_engine::Engine;
 use quorate_etcd_api::{feed::Feed, metrics::Metrics, watches::Watches};
+use quorate_etcd_disk::state;
 use quorate_etcd_kv::{
-    COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, feed::FeedPosition,
-    watch::WatchLimits,
+    Applied, COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, StoreLimits,
+    feed::FeedPosition, watch::WatchLimits,
 };
 use quorate_etcd_member::{
     Bug, ServerConfig,
@@ -19,7 +21,7 @@ use quorate_host::{
     StateMachine, nanoseconds,
 };
 use quorate_node::{CommandPort, GroupConfig, NodeConfig, StateLogMismatch};
-use quorate_raft::{Config, NodeId, RecoverError};
+use quorate_raft::{Config, NodeId, RecoverError, SnapshotMeta};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
 use crate::apply::{ApplyLoop, KvMachine, directory};
@@ -151,8 +153,13 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let guard = OldCopyGuard::of(opening.host());
     crate::shared::old_copy::open(&guard, &config, opening.host().identity.me)
         .map_err(ServerStartError::Generations)?;
+    // An accountable member trusts no single peer, and a witness has a state of its own kind.
+    let takes_rows = !config.is_accountable
+        && !opening.host().identity.me.is_witness()
+        && !config.makes(Bug::StateDamageEnds);
+    let open_engine = if takes_rows { state::open_beside_damage } else { state::open };
     let OpenState { dir, engine, installed } = opening
-        .open_system_state_with(|dir| quorate_etcd_disk::state::open(dir, &config.engine.keys))
+        .open_system_state_with(|dir| open_engine(dir, &config.engine.keys))
         .map_err(ServerStartError::DataDir)?;
     let mut limits = config.store_limits;
     // An operator who bounds the block cache is short of memory.
@@ -161,32 +168,20 @@ pub fn start_with<T, E: From<ServerStartError>>(
     if config.makes(Bug::RunsUnbounded) {
         limits.run_bytes_max = usize::MAX;
     }
-    let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
+    let store = open_store(&mut opening, engine, takes_rows)?.with_limits(limits);
     let store = store.with_sites(config.site_rules);
-    // Before the bump, which writes.
-    let records = store.reader().account_records();
-    let has_chain = records.map_err(|it| ServerStartError::ReadChain(it.into()))?.chain.is_some();
-    extensions::check_state(&config, has_chain, store.reader().has_sites())
-        .map_err(ServerStartError::Extension)?;
-    let applied = quorate_raft::Index(store.applied().index);
-    extensions::check_directory(&config, &mut opening, &store.reader(), applied)
-        .map_err(ServerStartError::CheckExtensions)?;
-    let store =
-        crate::forced_revision::bump(&mut opening, &config, limits, installed.as_ref(), store)
-            .map_err(ServerStartError::BumpRevision)?;
-    if config.is_accountable && store.reader().has_sites() {
-        return Err(ServerStartError::HasSites.into());
-    }
-    let agreed = store.reader().member_directories().map_err(ServerStartError::ReadMembers)?;
-    opening
-        .host()
-        .learn_directories(agreed.iter().filter(|_| !config.is_accountable).map(directory))
-        .map_err(ServerStartError::AlreadyBootstrapped)?;
+    // An incomplete state is checked as a snapshot is, once it is whole.
+    let is_incomplete = store.reader().is_incomplete();
+    let (store, has_chain) = if is_incomplete {
+        (store, false)
+    } else {
+        check_store(&mut opening, &config, limits, installed.as_ref(), store)?
+    };
     let host = Arc::clone(opening.host());
     let node = node_config(&config, host.identity.me, opening.draw());
     let seed = opening.draw();
     let pending = Arc::new(Pending::new(host.identity.me, opening.draw()));
-    let state = Arc::new(published(&config, &store)?);
+    let state = Arc::new(published(&config, &store, takes_rows)?);
     let parts = Parts {
         dir: dir.clone(),
         unanswered: Arc::clone(&pending) as _,
@@ -217,7 +212,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
         shared.publish_chain(&mut **chain);
     }
     // A cluster that is accountable already has no other mode to go back to.
-    if !has_chain {
+    if !has_chain && !is_incomplete {
         check_features(&shared)?;
     }
     let machine = KvMachine::new(Arc::clone(&shared), store, dir, chain);
@@ -236,6 +231,57 @@ pub fn start_with<T, E: From<ServerStartError>>(
     };
     started.handle.register_duties();
     Ok((started, further))
+}
+
+/// Opens the key space. Damage in its records is tolerated if another member can send them.
+fn open_store(
+    opening: &mut HostBuilder,
+    engine: Box<dyn Engine>,
+    takes_rows: bool,
+) -> Result<Store, ServerStartError> {
+    let base = opening.log_base(SYSTEM_GROUP);
+    let base = Applied { index: base.index.0, term: base.term.0 };
+    let store = Store::open_beside_damage(engine, base).map_err(ServerStartError::OpenState)?;
+    let reader = store.reader();
+    let Some(damage) = reader.damage().filter(|_| reader.is_incomplete()) else { return Ok(store) };
+    let me = opening.host().identity.me;
+    let members = opening.newest_membership().map_err(ServerStartError::Host)?.members();
+    let has_source = members.into_iter().any(|member| member != me && !member.is_witness());
+    if takes_rows && has_source && !opening.forces() {
+        Ok(store)
+    } else {
+        Err(ServerStartError::OpenState(damage.into()))
+    }
+}
+
+/// Checks that this member may run `store`, and bumps the revision of a forced cluster. Also
+/// returns whether the state has the hash chain of accountable mode.
+fn check_store(
+    opening: &mut HostBuilder,
+    config: &ServerConfig,
+    limits: StoreLimits,
+    installed: Option<&SnapshotMeta>,
+    store: Store,
+) -> Result<(Store, bool), ServerStartError> {
+    // Before the bump, which writes.
+    let records = store.reader().account_records();
+    let has_chain = records.map_err(|it| ServerStartError::ReadChain(it.into()))?.chain.is_some();
+    extensions::check_state(config, has_chain, store.reader().has_sites())
+        .map_err(ServerStartError::Extension)?;
+    let applied = quorate_raft::Index(store.applied().index);
+    extensions::check_directory(config, opening, &store.reader(), applied)
+        .map_err(ServerStartError::CheckExtensions)?;
+    let store = crate::forced_revision::bump(opening, config, limits, installed, store)
+        .map_err(ServerStartError::BumpRevision)?;
+    if config.is_accountable && store.reader().has_sites() {
+        return Err(ServerStartError::HasSites);
+    }
+    let agreed = store.reader().member_directories().map_err(ServerStartError::ReadMembers)?;
+    opening
+        .host()
+        .learn_directories(agreed.iter().filter(|_| !config.is_accountable).map(directory))
+        .map_err(ServerStartError::AlreadyBootstrapped)?;
+    Ok((store, has_chain))
 }
 
 /// The implementation of accountable mode, if the member is to run it.
@@ -328,14 +374,30 @@ fn commands(config: &ServerConfig, mode: Option<&AccountMode>) -> CommandPort {
     CommandPort { newest: COMMAND_VERSION, version_of, is_for_witnesses }
 }
 
-fn published(config: &ServerConfig, store: &Store) -> Result<Published, ServerStartError> {
+fn published(
+    config: &ServerConfig,
+    store: &Store,
+    takes_rows: bool,
+) -> Result<Published, ServerStartError> {
     let size = store.size().map_err(ServerStartError::MeasureState)?;
-    let sizes = Sizes { total: size.total.into(), live: size.in_use.into(), ..Sizes::default() };
+    let sizes = Sizes {
+        total: size.total.into(),
+        live: size.in_use.into(),
+        is_in_tables: store.file_compaction().is_some().into(),
+        ..Sizes::default()
+    };
     let level = store.feature_level().into();
     let reader = store.reader();
     let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
     let has_rates = reader.auth().tenants().paces().next().is_some().into();
-    Ok(Published { reader: NewestReader::new(reader), sizes, level, quota_bytes, has_rates })
+    Ok(Published {
+        reader: NewestReader::new(reader),
+        sizes,
+        level,
+        quota_bytes,
+        has_rates,
+        takes_rows,
+    })
 }
 
 fn share(
@@ -348,7 +410,8 @@ fn share(
     account: Option<Arc<dyn Account>>,
 ) -> Result<Shared, ServerStartError> {
     let reader = state.reader.load();
-    let leases = reader.leases().map_err(ServerStartError::ReadLeases)?;
+    let leases = if reader.is_incomplete() { Ok(Vec::new()) } else { reader.leases() };
+    let leases = leases.map_err(ServerStartError::ReadLeases)?;
     crate::metrics::count_leases(&metrics, leases.len());
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
     let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);
@@ -387,6 +450,7 @@ fn share(
         compaction_asked: Mutex::default(),
         space_alarm: Mutex::default(),
         defragments: Defragments::default(),
+        damage: crate::shared::DamageStatus::default(),
         trough_in_seconds: 0.into(),
         keys: SharedKeyCount::new(&reader),
         connections: Connections::default(),

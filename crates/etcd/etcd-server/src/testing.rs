@@ -288,6 +288,12 @@ pub struct Cluster {
     pub holds_jobs: bool,
     /// The largest answer of a leader to another member, in bytes.
     pub leader_answer_bytes_max: usize,
+    /// The members that say, as release 0.5.0 does, that they help with no repair.
+    pub earlier_releases: BTreeSet<usize>,
+    /// The calls of a repair are lost.
+    pub drops_repairs: bool,
+    /// The number of times that a snapshot's first chunk was sent.
+    pub snapshots_begun: usize,
 }
 
 impl Cluster {
@@ -347,6 +353,9 @@ impl Cluster {
             busy: false,
             holds_jobs: false,
             leader_answer_bytes_max: 0,
+            earlier_releases: BTreeSet::new(),
+            drops_repairs: false,
+            snapshots_begun: 0,
         };
         for number in 0..size {
             cluster.begin(number);
@@ -515,6 +524,7 @@ impl Cluster {
             // One that was added may not have started yet.
             let Some(receiver) = self.numbers.get(&to).copied() else { continue };
             let sender = self.numbers[&from];
+            let Some(message) = self.screen_repair(sender, receiver, message) else { continue };
             if !self.cut.contains(&sender) && !self.cut.contains(&receiver) {
                 self.members[receiver].handle.take_peer_message(from, message);
             }
@@ -523,6 +533,33 @@ impl Cluster {
         if (now / MS).is_multiple_of(200) {
             self.members.iter_mut().for_each(|member| member.tasks.tick());
         }
+    }
+
+    /// Counts, drops or changes the messages that concern a repair.
+    fn screen_repair(
+        &mut self,
+        from: usize,
+        to: usize,
+        message: PeerMessage,
+    ) -> Option<PeerMessage> {
+        self.snapshots_begun +=
+            usize::from(matches!(message, PeerMessage::SnapshotChunk { number: 0, .. }));
+        if let PeerMessage::ServiceRequest { body, .. } = &message
+            && matches!(Call::decode(NodeId(0), body), Some(Call::Rows(..) | Call::Snapshot))
+        {
+            assert!(!self.earlier_releases.contains(&to), "member {to} does not know that call");
+            return (!self.drops_repairs).then_some(message);
+        }
+        if let PeerMessage::ServiceReply { id, body } = &message
+            && self.earlier_releases.contains(&from)
+            && matches!(Answer::decode(body.clone()), Some(Answer::Inspected(_)))
+        {
+            // The last value of a protobuf field counts.
+            let mut body = body.to_vec();
+            prost::encoding::bool::encode(1022, &false, &mut body);
+            return Some(PeerMessage::ServiceReply { id: *id, body: body.into() });
+        }
+        Some(message)
     }
 
     /// How much time has passed.

@@ -153,6 +153,9 @@ pub enum ServerError {
     /// state.
     #[error("the stream was canceled because its old state retained too much disk space; retry")]
     ViewTakenBack,
+    /// A read needs a damaged block of this member's state. The text names the file.
+    #[error("these keys are damaged at this member; retry, or ask another member: {0}")]
+    Damaged(String),
     /// A watch stream was ended because its caller must log in again.
     #[error("permissions have changed; watch again")]
     PermissionsChanged,
@@ -204,6 +207,10 @@ impl From<ReadError> for ServerError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Request(request) => Self::Request(request),
+            ReadError::Store(store) if store.is_damage() => {
+                let cause = std::error::Error::source(&store);
+                Self::Damaged(cause.map(ToString::to_string).unwrap_or_default())
+            }
             ReadError::Store(store) => Self::Internal(store.to_string()),
             _ => Self::Internal(error.to_string()),
         }

@@ -3,11 +3,12 @@
 //! It adds to [`Lsm`] what a member needs of its engine: the exact size of the live data, on which
 //! the quota is based; the record of the installed snapshot; and memory that grows with the state.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use quorate_engine::{
-    Batch, BulkLoad, CompactionStatus, Durability, Engine, Error, Flush, SizeBytes, Table, View,
+    ALL_KEYS, Batch, BulkLoad, CompactionStatus, Direction, Durability, Engine, Error, Flush,
+    SizeBytes, Table, View,
 };
 use quorate_etcd_kv::{INSERT_ONLY_TABLES, TABLES, VERSIONED_TABLES, stored_feature_level};
 use quorate_lsm::{IngestWriter, Lsm, LsmConfig, LsmResources, TableRange};
@@ -61,6 +62,49 @@ impl LsmState {
         Ok(state)
     }
 
+    /// The same, and writes the engine's own records anew if they are damaged.
+    pub(crate) fn open_beside_damage(
+        dir: &StateDir,
+        resources: &LsmResources,
+    ) -> Result<Self, Error> {
+        let mut state = Self::start(dir, resources, Draft(None))?;
+        let has_damage = |state: &Self| state.lsm.damaged().iter().any(|it| it.table.is(OWN_TABLE));
+        match state.load_live_bytes() {
+            Err(Error::Corrupt { .. }) if has_damage(&state) => state.count_live_bytes()?,
+            loaded => loaded?,
+        }
+        // The read only records damage. The caller repeats it, and reports any other error.
+        let _ = state.lsm.view()?.get(OWN_TABLE, INSTALLED_KEY);
+        if has_damage(&state) {
+            tracing::warn!(dir = %dir.path().display(), "the state's own records are damaged: writing them anew");
+            state.replace_range(&TableRange::all(OWN_TABLE), Batch::new())?;
+        }
+        Ok(state)
+    }
+
+    /// Counts the live bytes by reading all. A damaged table counts as all its stored bytes, since
+    /// a snapshot is refused if it is much larger than its sender has said.
+    fn count_live_bytes(&mut self) -> Result<(), Error> {
+        let view = self.lsm.view()?;
+        let mut bytes = 0;
+        for table in TABLES {
+            let mut counted = 0;
+            let scanned = view.scan(table, ALL_KEYS, Direction::Forward, &mut |key, value| {
+                counted += (key.len() + value.len()) as u64;
+                ControlFlow::Continue(())
+            });
+            bytes += match scanned {
+                Err(Error::Corrupt { .. }) => {
+                    let levels = self.lsm.levels().into_iter().filter(|it| it.table.is(table));
+                    counted.max(levels.map(|level| level.bytes).sum())
+                }
+                scanned => scanned.map(|()| counted)?,
+            };
+        }
+        self.set_live_bytes(bytes);
+        Ok(())
+    }
+
     fn load_live_bytes(&mut self) -> Result<(), Error> {
         let stored = self.lsm.view()?.get(OWN_TABLE, LIVE_BYTES_KEY)?;
         let stored = stored.and_then(|bytes| <[u8; 8]>::try_from(&*bytes).ok());
@@ -112,13 +156,13 @@ impl LsmState {
         replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
+        if durability == Durability::Durable {
+            self.prepare_flush()?;
+        }
         if !batch.is_empty() {
             let live_bytes = self.live_bytes_after(batch, insert_only, replaced)?;
             batch.put(OWN_TABLE, LIVE_BYTES_KEY, live_bytes.to_le_bytes());
             self.set_live_bytes(live_bytes);
-        }
-        if durability == Durability::Durable {
-            self.prepare_flush()?;
         }
         self.lsm.commit_replacing(batch, replaced, durability)
     }
@@ -170,7 +214,11 @@ impl LsmState {
     }
 
     fn prepare_flush(&self) -> Result<(), Error> {
-        self.follow_feature_level(|table, key| self.lsm.view()?.get(table, key))
+        match self.follow_feature_level(|table, key| self.lsm.view()?.get(table, key)) {
+            // The old format is always allowed, and the engine has recorded the damage.
+            Err(Error::Corrupt { .. }) => Ok(()),
+            outcome => outcome,
+        }
     }
 }
 
@@ -243,6 +291,20 @@ impl Engine for LsmState {
 
     fn begin_full_compaction(&mut self) {
         self.lsm.begin_full_compaction();
+    }
+
+    /// The engine's own records need no peer. That of the installed snapshot is dropped if it
+    /// cannot be read: it only serves a start that directly follows the install.
+    fn replace_range(&mut self, range: &TableRange, mut batch: Batch) -> Result<(), Error> {
+        if range.table.is(OWN_TABLE) {
+            batch.put(OWN_TABLE, LIVE_BYTES_KEY, self.live_bytes.to_le_bytes());
+            match self.lsm.view()?.get(OWN_TABLE, INSTALLED_KEY) {
+                Ok(Some(origin)) => batch.put(OWN_TABLE, INSTALLED_KEY, origin),
+                Ok(None) | Err(Error::Corrupt { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.lsm.replace_range(range, batch)
     }
 
     fn begin_load(&mut self) -> Option<Box<dyn BulkLoad + '_>> {

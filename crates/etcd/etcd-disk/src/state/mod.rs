@@ -33,6 +33,21 @@ pub fn open(dir: &StateDir, resources: &LsmResources) -> Result<Box<dyn Engine>,
     Ok(Box::new(dir.open_redb()?))
 }
 
+/// As [`open`], for a member that repairs its table files: damage in the engine's own records is
+/// repaired at once.
+///
+/// # Errors
+/// As [`open`].
+pub fn open_beside_damage(
+    dir: &StateDir,
+    resources: &LsmResources,
+) -> Result<Box<dyn Engine>, Error> {
+    if dir.is_in_tables()? {
+        return Ok(Box::new(LsmState::open_beside_damage(dir, resources)?));
+    }
+    open(dir, resources)
+}
+
 /// Whether `store` is in redb, at a feature level that rules out a downgrade.
 pub fn must_migrate(store: &Store) -> bool {
     store.feature_level() >= FEATURE_LEVEL_STORES && store.file_compaction().is_none()

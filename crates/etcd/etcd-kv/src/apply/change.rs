@@ -370,6 +370,7 @@ impl<'r> Change<'r> {
         let mut deletions = Deletions::default();
         let mut scan = Scan::new(range, i64::MAX);
         let mut has_ended = false;
+        let mut is_read = false;
         while !has_ended {
             let number = |key: &[u8], old: &KeyMeta| {
                 let rev = behind(first, &deletions);
@@ -388,6 +389,12 @@ impl<'r> Change<'r> {
                 number,
             )?;
             self.staged.append(writes);
+            // A part cannot be taken back, so damage in the range must show before the first.
+            if self.staged.held_bytes() >= part_bytes && !std::mem::replace(&mut is_read, true) {
+                index::scan(&*self.staged, range, i64::MAX, &mut |_| {
+                    Ok(ControlFlow::Continue(()))
+                })?;
+            }
             self.writer.commit_part(self.staged, part_bytes)?;
         }
         if deletions.count() > 0 {

@@ -28,7 +28,7 @@ use self::{
 };
 use crate::{
     Command, Error, ReadError, Reply, StorageSettings, apply::run::Run, auth::AuthStore, check,
-    standby::StandbyGate,
+    repair::Loaded, standby::StandbyGate,
 };
 
 /// All layers, the outermost first.
@@ -60,6 +60,8 @@ pub(crate) struct LayerState {
     pub(crate) storage: StorageSettings,
     /// Set during [`Store::replay`](crate::Store::replay). It is not stored.
     pub(crate) is_replaying: bool,
+    /// Unless all is loaded, the fields above are those of an empty store.
+    pub(crate) loaded: Loaded,
 }
 
 impl LayerState {
@@ -71,6 +73,7 @@ impl LayerState {
             standby: StandbyGate::of(crate::standby::read(view)?.as_ref()),
             auth: Arc::new(AuthStore::load(view)?),
             is_replaying: false,
+            loaded: Loaded::All,
         })
     }
 

@@ -13,11 +13,16 @@
 //! Invariant: a key's last deletion is removed only with or after its older versions, which would
 //! otherwise come back to life.
 //!
+//! A [repair](crate::repair) during a purge can leave a compacted change in only one of the two
+//! tables, on which the walk relies. The purge then *reconciles* them: it removes the [`orphans`]
+//! of the history, and sweeps the whole index.
+//!
 //! Progress is local to this member. Results and hashes do not depend on it.
 //!
 //! Source: etcd `server/storage/mvcc/kvstore_compaction.go`, `key_index.go`; issues 18089 and
 //! 19179.
 
+mod orphans;
 mod removals;
 mod sweep;
 mod walk;
@@ -41,6 +46,21 @@ pub(crate) fn is_due(state: &State) -> bool {
             || state.purge_next.main <= state.purge_target)
 }
 
+/// The cursor of a purge that reconciles. It lies before every change, so an earlier release takes
+/// it for a walk that has not begun.
+const RECONCILING: Rev = Rev { main: 0, sub: u32::MAX };
+
+/// Whether the history and the index may differ in their compacted changes.
+pub(crate) fn is_reconciling(state: &State) -> bool {
+    state.purge_next == RECONCILING
+}
+
+/// Records that some rows are now as a finished purge at `compacted` leaves them.
+pub(crate) fn begin_reconciling(state: &mut State, compacted: i64) {
+    state.purge_target = compacted;
+    state.purge_next = RECONCILING;
+}
+
 /// The progress that is not stored. After a restart a sweep begins again.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
@@ -48,6 +68,8 @@ pub(crate) struct Purge {
     sweep: Option<(Sweep, u64)>,
     /// The steps that a sweep is expected to spend on entries that stay; 0 before the first.
     index_steps: u64,
+    /// The first change that the search for orphans has not examined.
+    orphans_from: Rev,
 }
 
 impl Purge {
@@ -72,6 +94,14 @@ impl Purge {
             return Ok(removals);
         }
         aim(state);
+        if is_reconciling(state) {
+            let first = std::mem::take(&mut self.orphans_from);
+            match orphans::advance(view, first, state.purge_target, budget, &mut removals)? {
+                Some(next) => self.orphans_from = next,
+                None => self.sweep = Some((Sweep::default(), u64::MAX)),
+            }
+            return Ok(removals);
+        }
         let first = state.purge_next.main;
         let steps = budget.left();
         let mut all = usize::MAX;

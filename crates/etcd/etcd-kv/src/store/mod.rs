@@ -114,13 +114,13 @@ impl Default for StoreLimits {
 /// The key space over an engine. Its memory consists of bounded caches and the writes of one run.
 #[derive(Debug)]
 pub struct Store {
-    writer: Writer,
+    pub(crate) writer: Writer,
     /// The applied entry and the revisions, as of the last commit.
-    state: State,
+    pub(crate) state: State,
     pub(crate) layers: LayerState,
     /// The limits, caches and counts that are kept in memory between runs.
     known: Known,
-    purge: Purge,
+    pub(crate) purge: Purge,
     /// The number of key versions purged since the store was opened.
     purged_versions: u64,
 }
@@ -202,7 +202,7 @@ impl Store {
     /// [`Durability::Relaxed`], the log must keep the run until a later durable commit.
     ///
     /// # Errors
-    /// Any is fatal; the store must not be used any more. [`Error::Gap`] when an entry does not
+    /// Any is fatal, unless the store is [rewound](Store::rewind) after damage. [`Error::Gap`] when an entry does not
     /// follow the applied one, [`Error::CommandVersion`] and [`Error::CommandMalformed`] for an
     /// entry that can't be read, [`Error::SiteRulesMissing`].
     pub fn apply(
@@ -263,6 +263,7 @@ impl Store {
         let is_auth_unchanged = durable_before == self.layers.durable_part();
         let durability = if is_auth_unchanged { durability } else { Durability::Durable };
         self.writer.commit(&mut batch, &[], durability)?;
+        self.writer.is_torn = false;
         // The next run reuses the batch's memory.
         self.writer.spare = batch;
         self.state = state;
@@ -278,6 +279,22 @@ impl Store {
             }
         }
         Ok(output)
+    }
+
+    /// Forgets what a run or a step of maintenance did before one of its reads met damage. `before`
+    /// is a reader of the last commit. The store can then be used again, unless it
+    /// [needs a snapshot](Store::needs_snapshot): the run may have given parts of a large deletion
+    /// to the engine. Readers do not see those, and a crash drops them, but the store must then
+    /// neither write nor make a checkpoint.
+    pub fn rewind(&mut self, before: &Reader) {
+        debug_assert_eq!(before.applied(), self.state.applied, "a reader of another state");
+        self.layers = before.layers.clone();
+        self.known = Known::new(self.state.revision, self.known.limits, self.layers.auth.tenants());
+        self.purge = Purge::default();
+        if self.writer.is_torn {
+            self.writer.view = Arc::clone(before.view());
+        }
+        self.writer.note_state(&self.state);
     }
 
     /// Whether the usage of a prefix with a quota may still have to be counted.
@@ -419,8 +436,7 @@ impl Store {
     /// [`Error::Engine`]: it failed.
     pub fn end_file_compaction(&mut self) -> Result<(), Error> {
         self.writer.engine.end_flush()?;
-        self.writer.view = self.writer.engine.view()?;
-        Ok(())
+        self.writer.refresh_view()
     }
 
     /// Makes the next steps drop all that was removed before the last checkpoint.
@@ -459,7 +475,7 @@ impl Store {
     pub fn end_checkpoint(&mut self) -> Result<bool, Error> {
         let is_done = self.writer.engine.end_flush()?;
         if is_done {
-            self.writer.view = self.writer.engine.view()?;
+            self.writer.refresh_view()?;
         }
         Ok(is_done)
     }

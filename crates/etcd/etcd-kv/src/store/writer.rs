@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_engine::{Batch, Durability, Engine, Rewrite, Staged, Table, View};
+use quorate_engine::{Batch, Durability, Engine, Rewrite, Staged, Table, TableRange, View};
 
 use crate::{
     Error,
     cluster::feature_level,
-    schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY},
+    repair::Journal,
+    schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY, State},
 };
 
 #[derive(Debug)]
@@ -17,6 +18,10 @@ pub(crate) struct Writer {
     pub(crate) view: Arc<dyn View>,
     /// A compact copy of the engine in progress, which also receives every commit.
     pub(crate) rewrite: Option<Box<dyn Rewrite>>,
+    /// The writes to the damaged ranges that are being fetched.
+    pub(crate) journal: Option<Box<Journal>>,
+    /// The engine has parts of a run that is not committed.
+    pub(crate) is_torn: bool,
     /// The feature level.
     pub(crate) level: u8,
     /// An empty batch with the memory of the last run's.
@@ -39,6 +44,8 @@ impl Writer {
             level: feature_level::parse(schema)?,
             state_bytes: view.get(META, STATE_KEY)?.map_or(0, |it| STATE_KEY.len() + it.len()),
             rewrite: None,
+            journal: None,
+            is_torn: false,
             spare: Batch::new(),
             replaced: Vec::new(),
             engine,
@@ -52,10 +59,38 @@ impl Writer {
         if staged.held_bytes() < bytes || !self.engine.begin_part() {
             return Ok(());
         }
+        self.is_torn = true;
         staged.commit_with(|batch| {
             self.commit(batch, &[], Durability::Relaxed)?;
             Ok(Arc::clone(&self.view))
         })
+    }
+
+    /// As [`Engine::replace_range`].
+    pub(crate) fn replace(&mut self, range: &TableRange, batch: Batch) -> Result<(), Error> {
+        self.engine.replace_range(range, batch)?;
+        self.refresh_view()
+    }
+
+    /// Takes a new view, which holds the engine's newest files, unless it would show half a run.
+    pub(crate) fn refresh_view(&mut self) -> Result<(), Error> {
+        if !self.is_torn {
+            self.view = self.engine.view()?;
+        }
+        Ok(())
+    }
+
+    /// Notes the stored `state`, after a commit that may have failed.
+    pub(crate) fn note_state(&mut self, state: &State) {
+        self.state_bytes = STATE_KEY.len() + state.encode().len();
+    }
+
+    #[cold]
+    fn commit_journaled(&mut self, batch: &mut Batch, durability: Durability) -> Result<(), Error> {
+        let writes = self.journal.as_ref().map(|it| it.select(batch)).unwrap_or_default();
+        self.engine.commit_replacing(batch, &self.replaced, durability)?;
+        self.journal = self.journal.take().and_then(|journal| journal.with(writes));
+        Ok(())
     }
 
     /// The arguments are those of [`Engine::commit_replacing`].
@@ -86,7 +121,11 @@ impl Writer {
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.mirror(batch);
         }
-        self.engine.commit_replacing(batch, &self.replaced, durability)?;
+        if self.journal.is_none() {
+            self.engine.commit_replacing(batch, &self.replaced, durability)?;
+        } else {
+            self.commit_journaled(batch, durability)?;
+        }
         self.has_schema = true;
         self.view = self.engine.view()?;
         if changes_level {

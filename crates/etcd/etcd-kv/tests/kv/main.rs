@@ -28,6 +28,7 @@ mod props;
 mod purge;
 mod quotas;
 mod ranges;
+mod repair;
 mod resident;
 mod slices;
 mod streams;

@@ -61,6 +61,8 @@ pub enum Bug {
     OneDiskStopsAll,
     /// The leader makes a member change without checking its caller.
     ForwardedCallerTrusted,
+    /// Damage in the state's table files ends the member, instead of being repaired.
+    StateDamageEnds,
     /// A follower is removed without a health check of the voters that remain.
     RemovalUnchecked,
     /// The archive dates a change by the time at which it was applied again after a crash.

@@ -16,6 +16,7 @@
 //!   the `housekeeping` between runs, such as purging compacted revisions. Purging takes small
 //!   steps, when the loop is idle and for a share of its time when it is busy.
 
+mod damage;
 mod housekeeping;
 mod layers;
 
@@ -36,11 +37,13 @@ use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
 use quorate_storage::StateDir;
 
+use self::damage::Hindrance;
 use super::publication::{Publication, Publications};
 use super::{bugs, log_size};
 use crate::extensions::{MissingExtension, check_command, fixes_account_mode};
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
+use crate::repair::Repairer;
 use crate::shared::{MachineInput, Shared, key_count};
 
 /// The [`Budget`] of one step of purging when idle: about half a millisecond, or 2 MiB.
@@ -100,6 +103,8 @@ pub struct KvMachine {
     owes_rewrite_step: bool,
     /// The engines that a rewrite or a migration has just replaced.
     replaced: Vec<Box<dyn Engine>>,
+    repairer: Repairer,
+    hindrance: Hindrance,
 }
 
 impl fmt::Debug for KvMachine {
@@ -126,6 +131,7 @@ impl StateMachine for KvMachine {
         // In accountable mode, the hash chain may shorten the run or replace a refused command.
         let (length, substitute) = match &self.chain {
             Some(chain) => chain.screen(&self.store, &run)?,
+            None if self.hindrance.singly_until > 0 => (1, None),
             None => (run.len(), None),
         };
         let mut committed = Vec::with_capacity(run.len());
@@ -169,7 +175,13 @@ impl StateMachine for KvMachine {
         // The commit need not be synced: the entries are durable in the log, which is kept until a
         // checkpoint.
         let output = self.store.apply_accounted(&committed, &sources, Durability::Relaxed, account);
-        let output = output.map_err(|error| self.explain_error(error))?;
+        let output = match output {
+            Ok(output) => output,
+            Err(error) => return self.take_back(run, length, error),
+        };
+        if self.hindrance.singly_until > 0 {
+            self.applied_singly();
+        }
         self.layers_applied(&run, &committed, &output)?;
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
@@ -203,6 +215,14 @@ impl StateMachine for KvMachine {
         let output = self.publish_rebase(output)?;
         self.publications.push_run(output, local_sequences, promotion, applied.index);
         Ok(rest)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.hindrance.is_stalled
+    }
+
+    fn note_empty_entries(&mut self, last: Index) {
+        self.repairer.unchanged_until = last.0;
     }
 
     fn publish(&mut self) -> bool {
@@ -257,24 +277,7 @@ impl StateMachine for KvMachine {
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.chain.as_ref().map_or(Ok(()), |chain| chain.before_snapshot())?;
         self.replaced.extend(self.migrator.restore(&self.shared, &mut self.store, install)?);
-        (self.checkpointing, self.purged_durably) = (None, 0);
-        self.shared.keys.forget();
-        let reader = self.store.reader();
-        self.layers_restored(&reader)?;
-        let revision = reader.revision();
-        self.learn_directories()?;
-        // The snapshot replaces entries that granted and revoked leases, so the lessor starts over.
-        if !bugs::keeps_old_leases(&self.shared) {
-            let leases = reader.leases().context("read the leases")?;
-            self.publications.push(Publication::AllLeases(leases));
-        }
-        self.publish_state()?;
-        self.publications.push(Publication::Restored(revision));
-        // The applied index comes last, as after a run, since it releases linearizable reads.
-        self.publications.push(Publication::Applied(reader.applied().index));
-        self.purging = true;
-        self.hash_is_stale = self.hashing;
-        Ok(())
+        self.begin_with_new_state()
     }
 
     /// Only a leader times leases, and only once all entries of earlier terms are applied: before
@@ -310,6 +313,7 @@ impl StateMachine for KvMachine {
                     }
                     self.purge_waiters.push((revision, waiter));
                 }
+                MachineInput::Repair => self.repair()?,
                 MachineInput::DiskLow => self.owes_checkpoint = true,
                 MachineInput::FilesCompacted => {
                     self.compactions -= 1;
@@ -322,7 +326,10 @@ impl StateMachine for KvMachine {
                     self.hashing = false;
                     // A hash may fail because a snapshot has replaced its state. That is no damage,
                     // and must not stop the member.
-                    if !is_stale {
+                    // Damage that it has met is recorded, and that compaction gets no hash.
+                    let is_survived = self.shared.state.is_repaired()
+                        && outcome.as_ref().is_err_and(quorate_host::is_damage);
+                    if !is_stale && !is_survived {
                         outcome?;
                     }
                     bugs::fail_on_stale_hash(&self.shared, is_stale)?;
@@ -338,9 +345,12 @@ impl StateMachine for KvMachine {
         if std::mem::take(&mut self.owes_checkpoint) {
             return Ok(true);
         }
-        if self.store.is_counting_usage() {
+        if self.is_counting_usage() {
             let counted = self.store.count_usage_within(&mut Budget::new(COUNT_STEPS));
-            counted.context("count the usage of a quota")?;
+            self.hindrance.stops_count = self.is_hindered(&counted);
+            if !self.hindrance.stops_count {
+                counted.context("count the usage of a quota")?;
+            }
         }
         // Under load, a rewrite gets one step for each run, so that neither starves the other.
         let has_turn = std::mem::take(&mut self.owes_rewrite_step) || is_idle;
@@ -374,7 +384,7 @@ impl StateMachine for KvMachine {
 
     fn has_work(&self) -> bool {
         self.may_purge_when_idle()
-            || self.store.is_counting_usage()
+            || self.is_counting_usage()
             || !self.publications.is_empty()
             || self.must_migrate()
             || self.must_defragment()
@@ -403,6 +413,10 @@ impl KvMachine {
         dir: StateDir,
         chain: Option<Box<dyn HashChain>>,
     ) -> Self {
+        let reader = store.reader();
+        let hindrance = Hindrance { is_stalled: reader.is_incomplete(), ..Hindrance::default() };
+        shared.damage.is_stalled.store(reader.is_incomplete(), Relaxed);
+        *shared.damage.member_infos.lock() = reader.member_infos().unwrap_or_default();
         Self {
             shared,
             store,
@@ -425,7 +439,32 @@ impl KvMachine {
             migrator: Migrator::new(dir),
             compactions: 0,
             replaced: Vec::new(),
+            repairer: Repairer::default(),
+            hindrance,
         }
+    }
+
+    /// Reloads all that is kept beside the store, which was opened anew.
+    fn begin_with_new_state(&mut self) -> anyhow::Result<()> {
+        (self.checkpointing, self.purged_durably) = (None, 0);
+        self.shared.keys.forget();
+        let reader = self.store.reader();
+        self.layers_restored(&reader)?;
+        let revision = reader.revision();
+        self.learn_directories()?;
+        // The snapshot replaces entries that granted and revoked leases, so the lessor starts over.
+        if !bugs::keeps_old_leases(&self.shared) {
+            let leases = reader.leases().context("read the leases")?;
+            self.publications.push(Publication::AllLeases(leases));
+        }
+        self.publish_state()?;
+        self.publications.push(Publication::Restored(revision));
+        self.end_hindrance();
+        // The applied index comes last, as after a run, since it releases linearizable reads.
+        self.publications.push(Publication::Applied(reader.applied().index));
+        self.purging = true;
+        self.hash_is_stale = self.hashing;
+        Ok(())
     }
 
     /// The most bytes that one run has written, and read for replies.

@@ -6,9 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_api::backend::Backend;
 use quorate_etcd_member::Respondent;
-use quorate_etcd_proto::etcdserverpb::AlarmType;
 use quorate_raft::NodeId;
 
 use super::Handle;
@@ -46,9 +44,8 @@ impl Handle {
 
     /// Whether a file of this member is known to be damaged, or an alarm says that its state is.
     pub fn is_damaged(&self) -> bool {
-        let me = self.0.host.identity.me.0;
-        let alarms = self.reader().alarms().unwrap_or_default();
         self.0.config.known_damage.is_some()
-            || alarms.iter().any(|it| it.member_id == me && it.alarm() == AlarmType::Corrupt)
+            || self.0.damage.is_stuck.load(Relaxed)
+            || self.0.has_corruption_alarm()
     }
 }

@@ -170,6 +170,7 @@ impl Backend for Handle {
         errors.extend(diagnostics::disk_error(&self.0));
         errors.extend(self.0.readiness.is_closed().then(|| readiness::PAUSED.to_owned()));
         errors.extend(diagnostics::damage_error(&self.0));
+        errors.extend(crate::repair::describe(&self.0));
         errors.extend(self.0.account.iter().flat_map(|account| account.alarms()));
         Status {
             leader: known.leader.map(|leader| leader.0),
@@ -350,6 +351,8 @@ impl Backend for Handle {
             Answer::TryAgain
             | Answer::Hash(_)
             | Answer::Inspected(_)
+            | Answer::Rows(_)
+            | Answer::NoRows(_)
             | Answer::Renewed(_)
             | Answer::TimeToLive(_) => Err(ServerError::LeaderChanged),
         }
@@ -366,6 +369,8 @@ impl Backend for Handle {
             | Answer::Denied(_)
             | Answer::Hash(_)
             | Answer::Inspected(_)
+            | Answer::Rows(_)
+            | Answer::NoRows(_)
             | Answer::TimeToLive(_)
             | Answer::Members(_) => Err(ServerError::LeaderChanged),
         }
@@ -379,6 +384,8 @@ impl Backend for Handle {
             Answer::TryAgain
             | Answer::Hash(_)
             | Answer::Inspected(_)
+            | Answer::Rows(_)
+            | Answer::NoRows(_)
             | Answer::Renewed(_)
             | Answer::Denied(_)
             | Answer::Members(_) => {

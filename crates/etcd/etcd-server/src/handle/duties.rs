@@ -30,6 +30,8 @@ const COMPACTIONS_LOST_TOLERATED: u64 = 1;
 
 const REPLACED: &str =
     "The member gets itself replaced if the others are a majority; otherwise restore a backup.";
+const REPAIRED: &str = "The member fetches a table file's keys from another member. For any other \
+                        file it gets itself replaced if the others are a majority.";
 const REFUSED: &str = "The member refuses to start. Replace it with `quorate ctl member replace`.";
 const NOTE: &str = "The member recreates this file, or runs without it.";
 
@@ -41,7 +43,7 @@ const FILES: &[OwnedFile] = &[
         when_damaged: "Peers take the member for an old copy, which gets itself replaced.",
     },
     OwnedFile { path: "wal", when_damaged: REPLACED },
-    OwnedFile { path: "state", when_damaged: REPLACED },
+    OwnedFile { path: "state", when_damaged: REPAIRED },
     OwnedFile { path: "groups", when_damaged: REPLACED },
     OwnedFile { path: "flight", when_damaged: "Delete the recording; the member never reads it." },
     OwnedFile { path: "token", when_damaged: "The error at startup names the mismatch." },
@@ -102,7 +104,8 @@ impl Subsystem for KeySpace {
         });
         report.check("room for snapshots", refusal);
         let damage = diagnostics::damage_error(&handle.0);
-        report.check("damaged files", damage.map(|it| FILE_DAMAGED.finding(Critical, it)));
+        let damage = damage.map(|it| FILE_DAMAGED.finding(Critical, it));
+        report.check("damaged files", damage.into_iter().chain(crate::repair::finding(&handle.0)));
         let severity = if replica.has_conflict() { Critical } else { Warning };
         let conflicts = replica.errors().into_iter().map(|it| LOG_CONFLICT.finding(severity, it));
         // The remedy, a replacement, ends the finding.

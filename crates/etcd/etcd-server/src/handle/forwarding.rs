@@ -79,6 +79,8 @@ impl Handle {
                 | Call::TimeToLive { .. }
                 | Call::Question(_)
                 | Call::Hash { .. }
+                | Call::Rows(..)
+                | Call::Snapshot
                 | Call::Inspect => self.ask_other(leader, call, deadline).await,
             },
         }

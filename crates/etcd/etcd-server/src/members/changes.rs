@@ -255,10 +255,15 @@ impl Learners {
 
 /// The voter that is the likeliest to take over.
 pub(crate) fn successor(seen: &Inspection) -> Option<NodeId> {
+    Some(successors(seen).max_by_key(|peer| peer.successor_rank())?.node)
+}
+
+/// The peers that could take over.
+pub(crate) fn successors(seen: &Inspection) -> impl Iterator<Item = &PeerView> {
     let may_lead = |node: NodeId| seen.voters.contains(&node) && !node.is_witness();
-    let able =
-        |peer: &&PeerView| (peer.is_replicating() || peer.recent_active) && may_lead(peer.node);
-    Some(seen.peers.iter().filter(able).max_by_key(|peer| peer.successor_rank())?.node)
+    seen.peers
+        .iter()
+        .filter(move |peer| (peer.is_replicating() || peer.recent_active) && may_lead(peer.node))
 }
 
 fn plan(

@@ -55,9 +55,7 @@ pub struct Removed {
 
 /// All members, by ascending id, as this one has applied it.
 pub(crate) fn list(shared: &Shared) -> Vec<Member> {
-    let reader = shared.state.reader.load();
-    // An unreadable state stops the member elsewhere.
-    let infos = reader.member_infos().unwrap_or_default();
+    let infos = shared.member_infos();
     let mut infos: BTreeMap<u64, MemberInfo> =
         infos.into_iter().map(|info| (info.id, info)).collect();
     let members = shared.replica.members();
@@ -85,7 +83,7 @@ pub(crate) fn list(shared: &Shared) -> Vec<Member> {
 pub(crate) fn awaiting_vote(shared: &Shared) -> BTreeSet<NodeId> {
     let mut learners = shared.replica.members().learners;
     if !learners.is_empty() {
-        let infos = shared.state.reader.load().member_infos().unwrap_or_default();
+        let infos = shared.member_infos();
         learners.retain(|node| infos.iter().any(|it| it.id == node.0 && it.votes_when_ready));
     }
     learners
@@ -93,7 +91,7 @@ pub(crate) fn awaiting_vote(shared: &Shared) -> BTreeSet<NodeId> {
 
 /// Reduces the record of one removed member to a tombstone. A leader calls this periodically.
 pub(crate) fn forget_removed(shared: &Shared) {
-    let infos = shared.state.reader.load().member_infos().unwrap_or_default();
+    let infos = shared.member_infos();
     // Read after the state, so that it includes every member that the state knows.
     let members = shared.replica.members();
     let is_left = |info: &&MemberInfo| {
@@ -138,7 +136,7 @@ pub(crate) fn unpublished(shared: &Shared, shown: &Member) -> Option<MemberInfo>
         return None;
     }
     let attributes = Some(MemberAttributes { name, client_urls });
-    let infos = shared.state.reader.load().member_infos().unwrap_or_default();
+    let infos = shared.member_infos();
     // This happens only if a new cluster was forced from its directory.
     let is_back = infos.iter().any(|info| info.id == shown.id && info.is_gone);
     Some(MemberInfo { id: shown.id, attributes, is_back, ..MemberInfo::default() })

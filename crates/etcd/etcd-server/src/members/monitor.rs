@@ -114,7 +114,7 @@ impl MembersMonitor {
 /// The former members: non-members that have a tombstone or attributes, which only
 /// members get. Ids are never reused, so this holds for any state, however old.
 fn removed(shared: &Shared) -> BTreeSet<NodeId> {
-    let infos = shared.state.reader.load().member_infos().unwrap_or_default();
+    let infos = shared.member_infos();
     // Read after the state, so that it includes every member that the state knows.
     let members = shared.replica.members();
     let told = infos.into_iter().filter(|info| info.is_gone || info.attributes.is_some());

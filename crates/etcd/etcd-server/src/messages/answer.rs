@@ -3,7 +3,11 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_duties::Features;
-use quorate_etcd_kv::{HashKv, auth::AuthError};
+use quorate_etcd_kv::{
+    HashKv,
+    auth::AuthError,
+    repair::{NoRows, Rows},
+};
 
 use super::member_change::ChangeOutcome;
 
@@ -29,7 +33,21 @@ pub(crate) enum Answer {
     Inspected(Bytes),
     /// The call failed, with the leader's error text.
     Failed(String),
+    /// A page of the member's state.
+    Rows(Box<Rows>),
+    /// The member has no such page.
+    NoRows(NoRows),
 }
+
+impl From<Result<Rows, NoRows>> for Answer {
+    fn from(page: Result<Rows, NoRows>) -> Self {
+        page.map_or_else(Self::NoRows, |page| Self::Rows(Box::new(page)))
+    }
+}
+
+/// The reasons for having no rows, by their byte on the wire.
+const NO_ROWS: [(u8, NoRows); 4] =
+    [(0, NoRows::Behind), (1, NoRows::Purged), (2, NoRows::Unreadable), (3, NoRows::Foreign)];
 
 /// A lease's remaining and granted time, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +83,14 @@ impl Answer {
             Self::Inspected(encoded) => {
                 out.put_u8(8);
                 out.put_slice(encoded);
+            }
+            Self::Rows(page) => {
+                out.put_u8(22);
+                out.put_slice(&page.encode_to_vec());
+            }
+            Self::NoRows(why) => {
+                out.put_u8(23);
+                out.extend(NO_ROWS.iter().find(|(_, known)| known == why).map(|(code, _)| *code));
             }
             Self::Failed(words) => {
                 out.put_u8(5);
@@ -111,6 +137,8 @@ impl Answer {
                 }))
             }
             8 => Some(Self::Inspected(body)),
+            22 => Some(Self::Rows(Box::new(Rows::decode(body).ok()?))),
+            23 => NO_ROWS.iter().find(|(code, _)| body == [*code][..]).map(|it| Self::NoRows(it.1)),
             9 => Some(Self::Denied(denial_of(body.try_get_u8().ok()?))),
             5 => Some(Self::Failed(String::from_utf8_lossy(&body).into_owned())),
             _ => None,
@@ -145,12 +173,15 @@ pub(crate) struct Capabilities {
     /// The features that the member's flags enable. Releases up to 0.2.0 leave it out.
     #[prost(uint32, optional, tag = "1001")]
     pub(crate) features: Option<u32>,
+    /// It understands `Call::Rows` and `Call::Snapshot`. Releases up to 0.5.0 do not.
+    #[prost(bool, tag = "1022")]
+    serves_rows: bool,
 }
 
 impl Capabilities {
     /// The capabilities of this build, in a member with these features.
     pub(crate) fn own(features: Features) -> Self {
-        Self { checks_callers: true, features: Some(features.0) }
+        Self { checks_callers: true, features: Some(features.0), serves_rows: true }
     }
 }
 
@@ -158,6 +189,12 @@ impl Capabilities {
 pub(crate) fn checks_callers(inspected: Answer) -> Option<bool> {
     let Answer::Inspected(encoded) = inspected else { return None };
     Some(Capabilities::decode(encoded).ok()?.checks_callers)
+}
+
+/// Whether the member that gave this answer to `Call::Inspect` helps to repair a state.
+pub(crate) fn serves_rows(inspected: Answer) -> Option<bool> {
+    let Answer::Inspected(encoded) = inspected else { return None };
+    Some(Capabilities::decode(encoded).ok()?.serves_rows)
 }
 
 #[cfg(test)]
@@ -173,6 +210,8 @@ mod tests {
             Answer::TryAgain,
             Answer::Renewed(vec![None, Some(60)]),
             Answer::Renewed(Vec::new()),
+            Answer::Rows(Box::new(Rows { applied_index: 4, ..Rows::default() })),
+            Answer::NoRows(NoRows::Purged),
             Answer::TimeToLive(None),
             Answer::TimeToLive(Some(left)),
             Answer::Failed("state: corrupt".into()),

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message as _;
+use quorate_etcd_kv::repair::{ROWS_PAGE_BYTES, RowsRequest};
 use quorate_raft::NodeId;
 
 use super::member_change::{CALL_WITH_CALLER, CALL_WITHOUT_CALLER, ForwardedChange};
@@ -22,6 +24,10 @@ pub(crate) enum Call {
     Hash { revision: i64 },
     /// Asks for the member's Raft state. Needs no leader.
     Inspect,
+    /// Asks a member of the cluster with this id for rows of its state. Needs no leader.
+    Rows(u64, Box<RowsRequest>),
+    /// Asks the leader for a snapshot, for a state machine that is stalled.
+    Snapshot,
 }
 
 /// The longest question that a member takes from another.
@@ -37,7 +43,8 @@ impl Call {
             Self::Renew { ids } => size_of_val(&**ids),
             Self::Question(question) => question.len(),
             Self::Members(change) => change.heap_bytes(),
-            Self::TimeToLive { .. } | Self::Hash { .. } | Self::Inspect => 0,
+            Self::Rows(_, request) => request.encoded_len() + ROWS_PAGE_BYTES,
+            Self::TimeToLive { .. } | Self::Hash { .. } | Self::Inspect | Self::Snapshot => 0,
         }
     }
 
@@ -58,6 +65,12 @@ impl Call {
                 out.put_i64_le(*revision);
             }
             Self::Inspect => out.put_u8(5),
+            Self::Rows(cluster_id, request) => {
+                out.put_u8(22);
+                out.put_u64_le(*cluster_id);
+                out.put_slice(&request.encode_to_vec());
+            }
+            Self::Snapshot => out.put_u8(23),
             Self::Question(question) => {
                 out.put_u8(16);
                 out.put_slice(question);
@@ -82,6 +95,11 @@ impl Call {
             }
             4 => Some(Self::Hash { revision: i64::from_le_bytes(body.try_into().ok()?) }),
             5 => body.is_empty().then_some(Self::Inspect),
+            22 => {
+                let cluster_id = body.try_get_u64_le().ok()?;
+                Some(Self::Rows(cluster_id, Box::new(RowsRequest::decode(body).ok()?)))
+            }
+            23 => body.is_empty().then_some(Self::Snapshot),
             16 if body.len() <= QUESTION_BYTES_MAX => {
                 Some(Self::Question(Bytes::copy_from_slice(body)))
             }
@@ -115,6 +133,8 @@ mod tests {
             Call::Renew { ids: [].into() },
             Call::TimeToLive { id: 9 },
             Call::Hash { revision: 9 },
+            Call::Rows(3, Box::new(RowsRequest { end: Some(Vec::new()), ..<_>::default() })),
+            Call::Snapshot,
         ];
         let changes = [
             MembersChange::Add { peer_urls: vec!["u".into()], is_learner: true, is_witness: true },

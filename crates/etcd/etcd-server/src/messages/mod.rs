@@ -8,7 +8,7 @@ mod call;
 mod member_change;
 mod room_report;
 
-pub(crate) use answer::{Answer, Capabilities, TimeLeft, checks_callers};
+pub(crate) use answer::{Answer, Capabilities, TimeLeft, checks_callers, serves_rows};
 pub(crate) use call::Call;
 pub(crate) use member_change::{ChangeOutcome, ForwardedChange, Requester};
 pub(crate) use room_report::RoomReport;

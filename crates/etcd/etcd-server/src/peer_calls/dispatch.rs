@@ -30,6 +30,7 @@ use super::inspection;
 use crate::leases::{renew, time_to_live, with_free_lessor};
 use crate::maintenance::corruption;
 use crate::messages::{Answer, Call, RoomReport};
+use crate::repair;
 use crate::room;
 use crate::shared::{CallGuard, Shared, send, standby_seen};
 
@@ -76,10 +77,14 @@ impl Call {
         else {
             return done(Answer::TryAgain);
         };
-        self.serve_after(shared, 0, move |answer| {
+        let done = move |answer| {
             drop(served);
             done(answer);
-        });
+        };
+        if let Self::Rows(cluster_id, request) = self {
+            return repair::serve::rows(shared, cluster_id, *request, done);
+        }
+        self.serve_after(shared, 0, done);
     }
 
     /// Confirms leadership and serves the call, which has waited `waits` times for the lessor.
@@ -99,6 +104,8 @@ impl Call {
                 | Self::Question(_)
                 | Self::TimeToLive { .. }
                 | Self::Members(..)
+                | Self::Rows(..)
+                | Self::Snapshot
                 | Self::Inspect => {
                     done(Answer::TryAgain);
                 }
@@ -136,6 +143,7 @@ impl Call {
                 });
             }
             Self::Members(change) => change.perform(shared, done),
+            Self::Rows(..) | Self::Snapshot => done(Answer::TryAgain),
         }
     }
 }
@@ -168,6 +176,9 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
         && let Some(report) = RoomReport::decode(question)
     {
         return room::take_report(shared, from, report);
+    }
+    if call == Call::Snapshot {
+        return shared.replica.send_snapshot(from);
     }
     let server = Arc::clone(shared);
     let is_frequent = call.is_frequent();

@@ -46,13 +46,29 @@ impl Calls {
         slot: &Arc<Slot<Answer>>,
         asked: &mut CallGuard<'_>,
     ) {
+        asked.ids.push(self.begin(shared, to, call, slot));
+    }
+
+    /// The same for a caller that [forgets](Self::forget) the returned id itself.
+    pub(crate) fn begin(
+        &self,
+        shared: &Shared,
+        to: NodeId,
+        call: &Call,
+        slot: &Arc<Slot<Answer>>,
+    ) -> u64 {
         let id = self.next.fetch_add(1, Relaxed);
         self.waiting.lock().insert(id, (to, Arc::clone(slot)));
-        asked.ids.push(id);
         let message = PeerMessage::ServiceRequest { id, body: call.encode() };
         if !send(shared, to, message, call.is_frequent()) {
             self.answer(id, Answer::TryAgain);
         }
+        id
+    }
+
+    /// Stops waiting for the answer to a call.
+    pub(crate) fn forget(&self, id: u64) {
+        self.waiting.lock().remove(&id);
     }
 
     /// A number that no other call of this process has.

@@ -11,6 +11,7 @@ mod bootstrap;
 mod calls;
 pub(crate) mod certified;
 pub(crate) mod connections;
+mod damage;
 mod errors;
 mod features;
 pub(crate) mod hashes;
@@ -28,6 +29,7 @@ pub(crate) use auth_index::AuthIndex;
 pub(crate) use bootstrap::BootstrapState;
 pub(crate) use calls::{CallGuard, Calls, send};
 pub(crate) use connections::{Connections, DiscoveredAddress};
+pub(crate) use damage::DamageStatus;
 pub(crate) use errors::{reply, server_error};
 pub(crate) use hashes::CompactionHashes;
 pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requirement};
@@ -101,6 +103,7 @@ pub(crate) struct Shared {
     pub(crate) space_alarm: Mutex<SpaceAlarm>,
     pub(crate) room: Mutex<room::RoomState>,
     pub(crate) defragments: Defragments,
+    pub(crate) damage: DamageStatus,
     /// The forecast time until the load is low; 0 without a forecast.
     pub(crate) trough_in_seconds: AtomicU64,
     pub(crate) keys: SharedKeyCount,
@@ -147,6 +150,8 @@ pub(crate) enum MachineInput {
     FilesCompacted,
     /// The disk has become low.
     DiskLow,
+    /// A step of the repair may be due.
+    Repair,
 }
 
 impl Shared {
@@ -284,6 +289,8 @@ pub(crate) struct Published {
     pub(crate) quota_bytes: AtomicU64,
     /// Whether any user has a rate in that state.
     pub(crate) has_rates: AtomicBool,
+    /// Whether this member repairs table files by the rows of a peer.
+    pub(crate) takes_rows: bool,
 }
 
 /// How large the state is, as the apply side last saw it, in bytes.
@@ -341,6 +348,14 @@ impl StateSource for Published {
 
     fn witness_tables(&self) -> Vec<Table> {
         WITNESS_TABLES.to_vec()
+    }
+
+    fn survives_damage(&self) -> bool {
+        self.is_repaired()
+    }
+
+    fn is_sendable(&self) -> bool {
+        !self.reader.load().is_incomplete()
     }
 
     fn import_files(&self, dir: &StateDir) -> Option<Box<dyn FileImport>> {

@@ -232,8 +232,8 @@ fn a_stopped_member_in_table_files_is_exported_and_defragmented() {
     assert_eq!(cluster.handle(0).reader().hash_kv(0).unwrap(), hash);
 }
 
-/// Starts a member on table files in which a compaction has met a flipped bit, and writes to it.
-fn start_with_quarantine(known_damage: Option<String>) {
+#[test]
+fn member_goes_on_beside_damage_that_a_compaction_met() {
     let mut cluster = migrated(&ServerConfig { memtable_bytes: 4 << 20, ..config() });
     put(&mut cluster, 0..10, 10_000);
     cluster.pass_ms(6_000);
@@ -244,22 +244,11 @@ fn start_with_quarantine(known_damage: Option<String>) {
     let stopped = StoppedMember::open(&(Arc::new(disk.clone()) as _), &config().data_dir).unwrap();
     let error = anyhow::Error::new(stopped.defragment(&mut |_| {}).unwrap_err());
     assert!(format!("{error:#}").contains("corrupt"), "{error:#}");
-    let mut cluster = Cluster::new(1, &ServerConfig { known_damage, ..config() });
+    let mut cluster = Cluster::new(1, &config());
     cluster.put_back(0, disk);
     assert!(cluster.handle(0).reader().damage().is_some());
     put(&mut cluster, 50..60, 10);
     cluster.pass_ms(1_000);
-}
-
-#[test]
-#[should_panic(expected = "corrupt at offset")]
-fn damage_that_a_compaction_met_ends_the_member() {
-    start_with_quarantine(None);
-}
-
-#[test]
-fn a_member_that_cannot_be_replaced_goes_on_beside_known_damage() {
-    start_with_quarantine(Some("a table file".into()));
 }
 
 #[test]

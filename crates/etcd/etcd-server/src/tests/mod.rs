@@ -24,6 +24,7 @@ mod purge;
 mod quota;
 mod raft_side;
 mod releases;
+mod repair;
 mod room;
 mod start;
 mod state_file;

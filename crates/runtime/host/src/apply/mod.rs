@@ -22,6 +22,7 @@
 //! a crash could lose entries from both the state and the log.
 
 mod bugs;
+mod stall;
 mod state_machine;
 
 use std::{
@@ -80,6 +81,10 @@ pub struct ApplyLoop<M> {
     replaced_checked_at: Mono,
     /// A snapshot was installed, and the Raft loop has not been notified yet.
     installed: bool,
+    /// The last entry of a snapshot that ended a stall, until the node has handed that entry over.
+    skips_to: Option<Index>,
+    /// The last entry that was dropped for that snapshot, until the node is told.
+    skipped: Option<Index>,
     stopping: bool,
 }
 
@@ -108,6 +113,8 @@ impl<M: StateMachine> ApplyLoop<M> {
             replaced: VecDeque::new(),
             replaced_checked_at: last_checkpoint,
             installed: false,
+            skips_to: None,
+            skipped: None,
             stopping: false,
         }
     }
@@ -142,13 +149,15 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// Whether there is work left without new input.
     pub(crate) fn has_pending_work(&self) -> bool {
-        let has_work = self.machine.has_work() && !self.replica.snapshots.is_healing();
+        let has_work = self.machine.has_work()
+            && !self.replica.snapshots.is_healing()
+            && !self.machine.is_stalled();
         has_work || !self.is_drained()
     }
 
-    /// Whether all taken inputs are applied. Their results may still be unpublished.
+    /// Whether all taken inputs are applied, as far as they can be. Their results may still be unpublished.
     fn is_drained(&self) -> bool {
-        self.entries.is_empty() && self.inputs.is_empty()
+        !self.has_entries() && self.inputs.is_empty()
     }
 
     /// Applies all queued input, or as much as [`Turns`](crate::Turns) allows. Returns `true` if
@@ -205,7 +214,8 @@ impl<M: StateMachine> ApplyLoop<M> {
             if !self.step()? {
                 self.machine.end_round();
                 self.drop_replaced();
-                if self.stopping {
+                // The log replays what a stalled state machine has applied.
+                if self.stopping && !self.machine.is_stalled() {
                     self.machine.finish().context(NOT_DURABLE)?;
                     self.checkpoint()?;
                 }
@@ -226,6 +236,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             self.replica.host.raft.put(RaftInput::Installed(self.replica.group));
             self.checkpoint()?;
         }
+        self.report_skipped();
         Ok(true)
     }
 
@@ -236,7 +247,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         if self.advance_checkpoint()? || self.maintain(false)? {
             return Ok(true);
         }
-        if !self.entries.is_empty() {
+        if self.has_entries() {
             self.apply_run()?;
             return Ok(true);
         }
@@ -245,12 +256,18 @@ impl<M: StateMachine> ApplyLoop<M> {
             ApplyInput::Entries(apply) => {
                 self.take_entries(apply)?;
                 // The maintenance above has just had its turn.
-                if !self.entries.is_empty() {
+                if self.has_entries() {
                     self.apply_run()?;
                 }
             }
             ApplyInput::Role(change) => self.machine.change_role(&change),
-            ApplyInput::Install(snapshot) => self.install(&snapshot)?,
+            ApplyInput::Install(snapshot) => {
+                // Entries are left only by a stalled state machine, and the snapshot covers them.
+                self.entries.clear();
+                self.skips_to = None;
+                self.install(&snapshot)?;
+            }
+            ApplyInput::SkipTo(snapshot) => self.skip_to(snapshot)?,
             ApplyInput::Look => self.machine.look()?,
             ApplyInput::Stop => self.stopping = true,
         }
@@ -261,7 +278,7 @@ impl<M: StateMachine> ApplyLoop<M> {
     fn maintain(&mut self, is_idle: bool) -> anyhow::Result<bool> {
         // The state is damaged and about to be replaced. Maintenance could hit the damage, which is
         // fatal.
-        if self.replica.snapshots.is_healing() {
+        if self.replica.snapshots.is_healing() || self.machine.is_stalled() {
             return Ok(false);
         }
         let has_written = self.machine.work(is_idle)?;
@@ -287,6 +304,12 @@ impl<M: StateMachine> ApplyLoop<M> {
             let membership = Membership::from_bytes(&entry.payload);
             let membership = membership.with_context(|| format!("entry {index} can't be read"))?;
             self.replica.members.change(*index, membership);
+        }
+        if let Some(last) = self.skips_to {
+            self.drop_skipped(last);
+        }
+        if self.machine.is_stalled() {
+            self.show_empty_entries();
         }
         Ok(())
     }
@@ -367,12 +390,15 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     /// Whether there are unsynced writes and a checkpoint may begin. A damaged state is not
-    /// checkpointed while a snapshot is on its way to replace it.
+    /// checkpointed while it is stalled, or a snapshot is on its way to replace it. Nor may the log
+    /// be cut before the node has handed over the entries that a snapshot has made needless.
     fn may_checkpoint(&self) -> bool {
         self.runs_unsynced > 0
             && self.checkpointing.is_none()
             && !self.replica.snapshots.is_healing()
             && !self.replica.holds_checkpoints()
+            && self.skips_to.is_none()
+            && !self.machine.is_stalled()
     }
 
     fn checkpoint_interval_ns(&self) -> u64 {
@@ -433,7 +459,9 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
         let index = self.machine.checkpoint().context(NOT_DURABLE)?;
         self.restart_checkpoint_interval();
-        self.report_checkpoint(index);
+        if self.skips_to.is_none() {
+            self.report_checkpoint(index);
+        }
         Ok(())
     }
 

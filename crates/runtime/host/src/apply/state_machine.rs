@@ -40,6 +40,17 @@ pub trait StateMachine: fmt::Debug + Send {
     /// The disk failed, or this version cannot apply an entry.
     fn apply(&mut self, run: Run) -> anyhow::Result<Run>;
 
+    /// Whether damage keeps it from applying its next entry. [`apply`](Self::apply) may then have
+    /// returned its whole run. It gets no entries, maintenance or checkpoints until a
+    /// [`look`](Self::look) or a [`restore`](Self::restore) has ended the stall.
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
+    /// Called while it is stalled, if the entries from its next one up to `last` have no command.
+    /// Another member's state at one of them then equals its own.
+    fn note_empty_entries(&mut self, _last: Index) {}
+
     /// Makes applied results visible in order, as far as [`Turns`](crate::Turns) allows. Returns
     /// whether all of them are. The last step is
     /// [`Replica::set_applied`](crate::Replica::set_applied).

@@ -82,6 +82,8 @@ pub(crate) enum ApplyInput {
     Role(RoleChange),
     /// Installs this snapshot and reports back; the log is about to restart after it.
     Install(SnapshotMeta),
+    /// Offers a snapshot whose entries are committed and durable in the log.
+    SkipTo(SnapshotMeta),
     /// Wakes the state machine for its own inputs.
     Look,
     /// Makes a checkpoint and stops the loop.

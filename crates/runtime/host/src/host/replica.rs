@@ -20,7 +20,7 @@ use std::sync::{
 };
 
 use bytes::BytesMut;
-use quorate_node::{MembershipChange, NodeEvent, Proposal, Scope};
+use quorate_node::{MembershipChange, NodeEvent, Proposal, Scope, SnapshotOrder};
 use quorate_raft::{GroupId, Index, Membership, NodeId, Term};
 use quorate_storage::StateDir;
 
@@ -327,6 +327,17 @@ impl Replica {
     /// The length of the apply loop's queue.
     pub fn inputs(&self) -> usize {
         self.apply.len()
+    }
+
+    /// Sends a snapshot to a member whose state machine is
+    /// [stalled](crate::StateMachine::is_stalled), if this one leads and sends it none yet.
+    pub fn send_snapshot(self: &Arc<Self>, to: NodeId) {
+        if let Some(term) = self.status.leads()
+            && self.members().contains(to)
+            && !self.snapshots.is_sending_to(to)
+        {
+            Snapshots::send(self, SnapshotOrder { group: self.group, to, term });
+        }
     }
 
     /// The number of snapshots that are being sent.

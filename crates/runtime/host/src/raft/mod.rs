@@ -63,7 +63,7 @@ use crate::{
     bugs::Bug,
     datadir::{SYSTEM_GROUP, flight_files::Reason},
     env::{Observed, nanoseconds},
-    host::{Host, RaftInput, Replica},
+    host::{ApplyInput, Host, RaftInput, Replica},
     log::{HostLog, LogWriter},
     oneshot::WakeBatch,
     requests::Waiter,
@@ -442,13 +442,20 @@ impl RaftLoop {
         }
     }
 
-    /// Discards a received snapshot that the node does not install, to make room for another.
+    /// Discards a received snapshot that the node does not install, to make room for another. A
+    /// stalled state machine may want it, so that decides for itself.
     fn discard_unwanted_snapshot(&self, of: GroupId, received: SnapshotMeta) {
         let installs = |io: &NodeIo| matches!(io, NodeIo::Install { group, .. } if *group == of);
         if let Some(replica) = self.replicas.get(&of)
             && !self.effects.io.iter().any(installs)
         {
-            Snapshots::discard(replica, received);
+            let last = received.last.index;
+            let is_in_log = self.node.view(of).is_some_and(|it| last <= it.commit.min(it.durable));
+            if is_in_log && replica.state.survives_damage() {
+                replica.apply.put(ApplyInput::SkipTo(received));
+            } else {
+                Snapshots::discard(replica, received);
+            }
         }
     }
 

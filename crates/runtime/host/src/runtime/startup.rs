@@ -285,6 +285,24 @@ impl HostBuilder {
         self.groups.push((Arc::clone(replica), start));
     }
 
+    /// The first group's newest membership.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn newest_membership(&mut self) -> Result<Membership, StartError> {
+        let mut start = GroupStart {
+            group: SYSTEM_GROUP,
+            log: self.logs.get(&SYSTEM_GROUP).cloned().unwrap_or_default(),
+            memberships: Vec::new(),
+            applied: EntryId::default(),
+            installed: None,
+            first_membership: self.host.identity.membership(),
+            config: GroupConfig::default(),
+        };
+        start.memberships = read_memberships(&start, &mut *self.log)?;
+        Ok(start.newest_membership().clone())
+    }
+
     /// Whether this start forces a new cluster.
     pub fn forces(&self) -> bool {
         self.forces

@@ -29,7 +29,7 @@ use quorate_raft::{Mono, NodeId, SnapshotMeta, Term};
 use quorate_storage::snapshot::{Base, IncomingSnapshot, Progress, SnapshotHead};
 
 use super::{
-    GIVE_UP_AFTER, NewestState, Owner,
+    GIVE_UP_AFTER, NewestState, Owner, Snapshots,
     base::{BasePart, BaseScan},
     form, read_head,
 };
@@ -316,7 +316,7 @@ impl Receiver {
                         if base_scan.is_of_use() {
                             file.allow_lacks();
                         } else {
-                            replica.snapshots().note_damage();
+                            Snapshots::note_damage(replica);
                         }
                         let BasePart { names, is_last: last, .. } = told?;
                         let asks = part == 0 && file.allows_files();
@@ -330,7 +330,7 @@ impl Receiver {
                         });
                     }
                     Err(error) => {
-                        replica.snapshots().note_damage();
+                        Snapshots::note_damage(replica);
                         tracing::warn!(%error, "the local state is damaged: restarting the snapshot transfer");
                         SnapshotProgress::Refused
                     }

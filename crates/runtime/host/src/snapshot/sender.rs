@@ -94,12 +94,14 @@ impl Sender {
     /// Begins a transfer of the newest state.
     ///
     /// # Errors
-    /// The system gave no random number, or the state is so old that its membership is forgotten.
+    /// The system gave no random number, the state is not sendable, or it is so old that its
+    /// membership is forgotten.
     pub(crate) fn new(
         replica: &impl Owner,
         order: SnapshotOrder,
         transfer: u64,
     ) -> anyhow::Result<Self> {
+        anyhow::ensure!(replica.state().is_sendable(), "the state is damaged");
         let NewestState { view, mut tables, applied, held_bytes } = replica.state().newest();
         if order.to.is_witness() {
             tables = replica.state().witness_tables();

@@ -28,6 +28,18 @@ pub trait StateSource: fmt::Debug + Send + Sync {
     /// The tables that a witness receives: what it needs as a member, and no data.
     fn witness_tables(&self) -> Vec<Table>;
 
+    /// Whether the state machine runs on beside damage in this state, and repairs it or
+    /// [stalls](crate::StateMachine::is_stalled). Otherwise only a snapshot saves the process.
+    fn survives_damage(&self) -> bool {
+        false
+    }
+
+    /// Whether the newest state may be sent. One that was opened beside damage may not even know
+    /// its last entry.
+    fn is_sendable(&self) -> bool {
+        true
+    }
+
     /// A receiver of the sender's table files in `dir`; `None` if a snapshot must come as pairs.
     /// The engine that a [restore](crate::StateMachine::restore) installs into must adopt them.
     fn import_files(&self, _dir: &StateDir) -> Option<Box<dyn FileImport>> {

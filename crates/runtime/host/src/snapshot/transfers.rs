@@ -93,6 +93,11 @@ impl Snapshots {
         self.outgoing.lock().len()
     }
 
+    /// Whether one is being sent to this member.
+    pub(crate) fn is_sending_to(&self, to: NodeId) -> bool {
+        self.outgoing.lock().values().any(|sender| sender.order.to == to)
+    }
+
     /// Whether no transfer needs ticks. Never waits for disk I/O.
     pub(crate) fn are_over(&self) -> bool {
         let nothing_comes =
@@ -372,9 +377,10 @@ impl Snapshots {
         anyhow::bail!("snapshot {} is to be installed, but it is not there", wanted.last)
     }
 
-    /// Records that the local state is damaged. The process ends if the snapshot does not arrive.
-    pub(crate) fn note_damage(&self) {
-        self.is_healing.store(true, Relaxed);
+    /// Records that the local state is damaged. Unless its state machine survives that, the process
+    /// ends if the snapshot does not arrive.
+    pub(crate) fn note_damage(replica: &impl Owner) {
+        replica.snapshots().is_healing.store(!replica.state().survives_damage(), Relaxed);
     }
 
     /// Whether the local state is damaged and about to be replaced.

@@ -27,6 +27,11 @@ impl KvMachine {
         }
     }
 
+    /// Whether a step of counting a quota's usage is due.
+    pub(super) fn is_counting_usage(&self) -> bool {
+        self.store.is_counting_usage() && !self.hindrance.stops_count
+    }
+
     /// Whether all compacted revisions have left the file.
     pub(super) fn is_purged(&self) -> bool {
         !self.purging && self.purged_durably == self.store.purged_versions()
@@ -35,18 +40,25 @@ impl KvMachine {
     /// Whether to purge when idle. During a checkpoint, the second half of the memtable is reserved
     /// for writes.
     pub(super) fn may_purge_when_idle(&self) -> bool {
-        self.purging && !(self.checkpointing.is_some() && self.store.wants_checkpoint())
+        self.purging
+            && !self.hindrance.stops_purge
+            && !(self.checkpointing.is_some() && self.store.wants_checkpoint())
     }
 
     /// Runs one step of purging. Returns whether there was work.
     pub(super) fn purge(&mut self, steps: usize) -> anyhow::Result<bool> {
-        if !self.purging {
+        if !self.purging || self.hindrance.stops_purge {
             return Ok(false);
         }
-        let Shared { host, metrics, .. } = &*self.shared;
-        let begun = host.clock.now();
+        let begun = self.shared.host.clock.now();
         let before = self.store.purged_versions();
-        self.purging = self.store.purge_within(&mut Budget::new(steps)).context("purge")?;
+        let purged = self.store.purge_within(&mut Budget::new(steps));
+        if self.is_hindered(&purged) {
+            self.hindrance.stops_purge = true;
+            return Ok(false);
+        }
+        self.purging = purged.context("purge")?;
+        let Shared { host, metrics, .. } = &*self.shared;
         let compacted = self.store.reader().compact_revision();
         if compacted > 0 {
             metrics.purge_step_ms.observe(host.clock.elapsed(begun));

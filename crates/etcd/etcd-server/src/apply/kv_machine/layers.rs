@@ -2,7 +2,7 @@
 //! the feed of archives and standbys, and a standby's new base.
 
 use anyhow::Context;
-use quorate_etcd_kv::{Applied, ApplyOutput, Committed, Reader, feed::FeedPosition};
+use quorate_etcd_kv::{Applied, ApplyOutput, Committed, ReadError, Reader, feed::FeedPosition};
 use quorate_host::Run;
 use quorate_node::{Entry, Envelope};
 
@@ -74,12 +74,20 @@ impl KvMachine {
 
     /// Passes the members' committed directories to the host.
     pub(super) fn learn_directories(&self) -> anyhow::Result<()> {
+        let reader = self.store.reader();
+        if let Ok(infos) = reader.member_infos() {
+            *self.shared.damage.member_infos.lock() = infos;
+        }
         // A liar could record a false directory of an honest member, which would then stop. The
         // members sign their own directories instead.
         if self.shared.config.is_accountable {
             return Ok(());
         }
-        let agreed = self.store.reader().member_directories().context("read the members")?;
+        let agreed = match reader.member_directories() {
+            // They are read again after the repair.
+            Err(ReadError::Store(error)) if self.survives(&error) => return Ok(()),
+            agreed => agreed.context("read the members")?,
+        };
         if let Err(known) = self.shared.host.learn_directories(agreed.iter().map(directory)) {
             self.shared.host.end(known.into());
         }
