@@ -112,5 +112,6 @@ def judge(server, directory, expected, file):
         return "right", said
     if found is not None:
         return "wrong", f"{said}\nserved {found.count(chr(10)) // 2} keys"
+    # A member that runs on beside a bad block has logged the place.
     named = file.name in said and re.search(r"offset \d+", said)
     return ("refused" if named else "unclear"), said
