@@ -12,13 +12,11 @@ use std::{
 };
 
 use quorate_net::{Lane, Limits, PeerEvent};
-use quorate_test_support::wait_until;
+use quorate_test_support::{PATIENCE, Wait, wait_until};
 
 use crate::transport::{Member, ONE, TWO, bulk, limits, listener, start};
 
 const IDLE_WAIT: Duration = Duration::from_secs(2);
-/// A throttled link passes some bytes in each such period.
-const PERIOD: Duration = Duration::from_millis(5);
 const FULL_SPEED: usize = 64 << 10;
 
 /// A relay to `far` for two connections. Towards `far` it passes `rate` bytes at a time.
@@ -42,7 +40,8 @@ fn pump(mut source: TcpStream, mut sink: TcpStream, rate: Arc<AtomicUsize>) {
         loop {
             let rate = rate.load(SeqCst);
             if rate < FULL_SPEED {
-                thread::sleep(PERIOD);
+                // The first pause of a wait is a millisecond.
+                Wait::begin().pause("the link is throttled");
             }
             if rate > 0 {
                 let Ok(count @ 1..) = source.read(&mut bytes[..rate]) else { break };
@@ -59,7 +58,7 @@ fn linked(speaks_http: bool) -> (Member, Member, Arc<AtomicUsize>) {
     let limits = Limits {
         speaks_http,
         compressed_bytes_min: usize::MAX,
-        handshake_wait: quorate_test_support::PATIENCE,
+        handshake_wait: PATIENCE,
         idle_wait_max: IDLE_WAIT,
         write_wait_max: IDLE_WAIT / 8,
         ping_interval: IDLE_WAIT / 10,
@@ -76,7 +75,7 @@ fn linked(speaks_http: bool) -> (Member, Member, Arc<AtomicUsize>) {
 
 fn outlasts_the_idle_limit(speaks_http: bool, bytes: usize) {
     let (one, two, rate) = linked(speaks_http);
-    rate.store(64, SeqCst);
+    rate.store(16, SeqCst);
     one.transport.send(TWO, bulk(1, bytes)).unwrap();
     let sent = Instant::now();
     wait_until("the frame has been arriving for longer than the idle limit", || {
