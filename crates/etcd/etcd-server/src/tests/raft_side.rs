@@ -78,11 +78,11 @@ fn calls_at_a_member_whose_disk_hangs_time_out_early() {
         let request = PutRequest { key: "k".into(), ..PutRequest::default() };
         let written = cluster.propose(ill, &Command::Put(request));
         assert!(matches!(written, Err(ServerError::Timeout)), "{written:?}");
-        assert!((1_000..1_300).contains(&(cluster.now_ms() - began)));
+        assert!((1_000..1_400).contains(&(cluster.now_ms() - began)));
         let handle = cluster.handle(ill);
         let read = cluster.wait(handle.read_barrier());
         assert!(matches!(read, Err(ServerError::Timeout)), "{read:?}");
-        assert!((2_000..2_500).contains(&(cluster.now_ms() - began)));
+        assert!((2_000..2_600).contains(&(cluster.now_ms() - began)));
         cluster.hung_logs.clear();
         cluster.pass_ms(2_000);
         put(&mut cluster, ill, 2);
@@ -91,16 +91,16 @@ fn calls_at_a_member_whose_disk_hangs_time_out_early() {
 
 #[test]
 fn write_outlasts_a_hang_while_no_other_member_leads() {
-    for size in [1, 3] {
+    for (size, after_leader) in [(1, 0), (3, 0), (3, 1)] {
         let mut cluster = Cluster::new(size, &ServerConfig::default());
-        let leader = cluster.leader();
-        put(&mut cluster, leader, 1);
+        let asked = (cluster.leader() + after_leader) % size;
+        put(&mut cluster, asked, 1);
         cluster.hung_logs.extend(0..size);
         let outcome = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&outcome);
         let request = PutRequest { key: "k".into(), ..PutRequest::default() };
         let waiter = Waiter::Call(Box::new(move |reply| *noted.lock() = Some(reply.is_ok())));
-        cluster.handle(leader).0.propose(&Command::Put(request), Scope::Anywhere, Some(waiter));
+        cluster.handle(asked).0.propose(&Command::Put(request), Scope::Anywhere, Some(waiter));
         cluster.pass_ms(2_500);
         cluster.hung_logs.clear();
         cluster.run_until(|_| outcome.lock().is_some());

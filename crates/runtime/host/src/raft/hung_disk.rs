@@ -1,31 +1,42 @@
 //! Ends the calls that wait at a member whose disk hangs, so that their clients can turn to another
 //! member before the request timeout.
 //!
-//! The calls time out, which leaves a write's outcome open: the others may commit it. While no
-//! other member leads, the clients have nowhere better to go, and the calls keep waiting.
+//! The calls time out, which leaves a write's outcome open: the others may commit it. They end only
+//! when a heartbeat shows that another member still leads. If all disks hang, the clients have
+//! nowhere better to go, and their calls may yet succeed.
 
-use quorate_node::ProposeError;
-use quorate_raft::Mono;
+use quorate_node::{NodeEvent, PeerMessage, ProposeError};
+use quorate_raft::{Message, Mono};
 
 use super::RaftLoop;
 use crate::{
-    datadir::SYSTEM_GROUP,
     env::{Observed, nanoseconds},
+    host::RaftInput,
     oneshot::WakeBatch,
 };
 
+/// A leader whose disk hangs too steps down after an election timeout. Its last heartbeat may
+/// arrive this fraction of a timeout later.
+const HEARTBEAT_DELAY_DIVISOR: u64 = 8;
+
 impl RaftLoop {
-    /// Ends the waiting calls once in each election timeout of a hang. The leader's messages cause
-    /// enough rounds, so this needs no timer.
+    /// Whether the waiting calls must end in this round, given that the log's job has counted as
+    /// hung since `hung_at`. They do so once in each election timeout of a hang.
     #[cold]
-    pub(super) fn end_calls_at_hung_disk(&mut self, now: Mono) {
+    pub(super) fn must_end_calls(&self, now: Mono, hung_at: Mono) -> bool {
         let timeout_ns = nanoseconds(self.host.config.election_timeout);
-        let is_due = now.since(self.calls_ended_at) >= timeout_ns;
-        let view = self.node.view(SYSTEM_GROUP);
-        let follows = view.is_some_and(|view| view.leader.is_some_and(|it| it != view.id));
-        if !is_due || !follows {
-            return;
-        }
+        let is_heartbeat = |input: &RaftInput| {
+            let RaftInput::Event(NodeEvent::Peer { message, .. }) = input else { return false };
+            matches!(message, PeerMessage::Raft { message: Message::Heartbeat { .. }, .. })
+        };
+        now.since(hung_at) >= timeout_ns / HEARTBEAT_DELAY_DIVISOR
+            && now.since(self.calls_ended_at) >= timeout_ns
+            && self.inputs.iter().any(is_heartbeat)
+            && !self.inputs.iter().any(|input| matches!(input, RaftInput::LogDone(_)))
+    }
+
+    /// Times out the waiting proposals and reads.
+    pub(super) fn end_calls(&mut self, now: Mono) {
         self.calls_ended_at = now;
         self.active.end_waits(Some(now));
         let mut batch = WakeBatch::default();

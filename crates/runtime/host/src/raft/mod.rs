@@ -278,11 +278,11 @@ impl RaftLoop {
         // wait for as long as the state machine stalls.
         let limit = now.0.checked_sub(self.proposal_timeout_ns()).map(Mono);
         self.active.end_waits(limit);
+        if self.log_hangs_at.is_some_and(|at| at <= now && self.must_end_calls(now, at)) {
+            self.end_calls(now);
+        }
         self.step_node(now)?;
         self.execute_effects(now)?;
-        if self.log_hangs_at.is_some_and(|at| at <= now) {
-            self.end_calls_at_hung_disk(now);
-        }
         // An inspection waits until the records staged so far are durable, so it comes after this
         // round's records are staged.
         self.answer_inspections(now)?;
