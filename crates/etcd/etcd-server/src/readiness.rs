@@ -11,7 +11,8 @@
 //!
 //! Until then a request waits for [`cluster_ready_wait`](crate::ServerConfig::cluster_ready_wait),
 //! which covers an election, and is then refused. A member that has had a leader for that long is
-//! in a long transfer and refuses at once, so that clients try another member.
+//! in a long transfer and refuses at once, so that clients try another member. So does one whose
+//! disk has no room for its snapshot.
 //!
 //! A member that [pauses](crate::room) is not ready, and afterwards catches up in the same way. If it
 //! has served before, it still answers from its own state, as a member without a leader does.
@@ -57,7 +58,9 @@ pub(crate) async fn wait(shared: &Shared) -> Result<(), ServerError> {
     if shared.readiness.serves() || shared.readiness.is_closed_after_serving() {
         return Ok(());
     }
-    if let Some(slot) = shared.readiness.enqueue(shared.host.clock.now())? {
+    if shared.replica.snapshot_without_room().is_none()
+        && let Some(slot) = shared.readiness.enqueue(shared.host.clock.now())?
+    {
         Wait(slot).await;
     }
     obstacle(shared).map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
@@ -72,6 +75,8 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
     let status = &shared.replica.status;
     Some(if shared.readiness.is_closed() {
         PAUSED.to_owned()
+    } else if shared.replica.snapshot_without_room().is_some() {
+        "its disk has no room for the snapshot that it needs; use another member".to_owned()
     } else if shared.replica.receives_snapshot() {
         "it is receiving a snapshot".to_owned()
     } else if shared.damage.is_stalled.load(SeqCst) {
