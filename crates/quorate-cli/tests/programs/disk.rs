@@ -76,7 +76,7 @@ fn member_clears_the_alarm_that_it_raised_with_an_earlier_release() {
     wait_for_alarm(&endpoint);
     assert!(member.end(Signal::TERM).success());
 
-    std::fs::write(home.path().join("m/disk-alarm"), "").unwrap();
+    std::fs::write(home.path().join("m/member/quorate/disk-alarm"), "").unwrap();
     let _member = start(home.path(), port, 1);
     ctl_at_last(&endpoint, &["put", "new", "value"]);
 }
