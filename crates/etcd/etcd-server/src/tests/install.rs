@@ -100,7 +100,7 @@ fn snapshot_without_room_is_a_finding_until_it_is_installed() {
     cluster.pass_ms(3_000);
     assert!(is_reported());
     let asked_ms = cluster.now_ms();
-    let refusal = cluster.wait(quorate_etcd_api::backend::Backend::ready(&handle)).unwrap_err();
+    let refusal = cluster.wait(handle.ready()).unwrap_err();
     assert!(refusal.to_string().contains("no room"), "{refusal}");
     assert_eq!(cluster.now_ms(), asked_ms);
     handle.0.host.keep_free_of_snapshots(1);
