@@ -11,15 +11,21 @@ use quorate_etcd_api::{
     backend::{Backend, MembersChange, ServerError},
     errors::status_of,
 };
-use quorate_etcd_kv::{Command, Reply, auth::AuthCommand};
+use quorate_etcd_kv::{
+    Command, Reply,
+    auth::AuthCommand,
+    repair::{NoRows, RowsRequest},
+};
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-    RangeRequest,
+    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, LeaseGrantRequest,
+    LeaseRevokeRequest, PutRequest, RangeRequest, alarm_request::AlarmAction,
 };
+use quorate_host::oneshot::{Slot, Wait, WakeBatch};
 use quorate_node::Scope;
 use quorate_vfs::{CrashStyle, MemoryVfs};
 
+use crate::messages::{Answer, Call};
 use crate::testing::{Cluster, at_level};
 
 const KEYS: usize = 60;
@@ -307,6 +313,59 @@ fn one_peer_of_this_release_is_enough() {
     cluster.earlier_releases.insert(1);
     spoil(&mut cluster, 0, &in_history(30));
     heal(&mut cluster);
+}
+
+#[test]
+fn no_rows_go_to_another_cluster_or_come_from_a_state_that_differs() {
+    let mut cluster = filled(1, &config());
+    let handle = cluster.handle(0);
+    let own_id = handle.membership().cluster_id;
+    let ask = |cluster: &mut Cluster, cluster_id| {
+        let request = Box::new(RowsRequest { table: "lease".into(), ..RowsRequest::default() });
+        let slot = Slot::here();
+        let filled = Arc::clone(&slot);
+        let done = move |answer| filled.fill(answer, &mut WakeBatch::default());
+        Call::Rows(cluster_id, request).serve(&handle.0, done);
+        cluster.wait(Wait(slot))
+    };
+    assert!(matches!(ask(&mut cluster, own_id), Answer::Rows(page) if page.rows.len() == 1));
+    assert_eq!(ask(&mut cluster, !own_id), Answer::NoRows(NoRows::Foreign));
+    let alarm = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: handle.membership().me.0,
+        alarm: AlarmType::Corrupt.into(),
+    };
+    cluster.propose(0, &Command::Alarm(alarm)).unwrap();
+    assert_eq!(ask(&mut cluster, own_id), Answer::NoRows(NoRows::Unreadable));
+}
+
+#[test]
+fn member_that_stalls_between_the_parts_of_a_revocation_gets_a_snapshot() {
+    let mut config = config();
+    config.store_limits.deletion_part_bytes = 200;
+    let mut cluster = filled(3, &config);
+    let leader = cluster.leader();
+    for nth in 0..KEYS {
+        let put = PutRequest { key: key(nth), lease: LEASE, ..PutRequest::default() };
+        cluster.propose(leader, &Command::Put(put)).unwrap();
+    }
+    let follower = (leader + 1) % 3;
+    let handle = cluster.handle(follower);
+    cluster.wait(handle.defragment()).unwrap();
+    cluster.pass_ms(6_000);
+    drop(handle);
+    spoil(&mut cluster, follower, &in_index(50));
+    cluster.drops_repairs = true;
+    submit(&mut cluster, &Command::LeaseRevoke(LeaseRevokeRequest { id: LEASE }));
+    cluster.run_until(|cluster| is_stalled(cluster, follower));
+    // No checkpoint may keep half of the revocation.
+    cluster.pass_ms(6_000);
+    cluster.crash(follower);
+    cluster.shake_hands();
+    assert_eq!(get(&cluster, follower, 0).unwrap(), "");
+    cluster.drops_repairs = false;
+    heal(&mut cluster);
+    assert_eq!(cluster.snapshots_begun, 1);
 }
 
 fn add_role(name: &str) -> Command {
