@@ -40,6 +40,7 @@ use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 pub use self::internals::{Internals, UNCERTIFIED_LIMITS};
 use crate::handle::Handle;
 use crate::members::join;
+use crate::messages::{Answer, Call};
 use crate::shared::{MachineInput, reply};
 use crate::start;
 use crate::start::Started;
