@@ -64,6 +64,9 @@ pub(super) const ARCHIVE_TIMES_INFERRED: u16 = 313;
 /// The archive's lost and damaged objects are no finding.
 pub(super) const ARCHIVE_LOSS_UNREPORTED: u16 = 314;
 
+/// A bug of the transport: a connection that moves data but no pong counts as dead.
+pub(super) const ONLY_PONGS_COUNT: u16 = 323;
+
 /// The bugs that only a faulty target exposes.
 pub(super) const OF_ARCHIVES: [u16; 2] = [ARCHIVE_TIMES_INFERRED, ARCHIVE_LOSS_UNREPORTED];
 
@@ -94,7 +97,7 @@ pub(super) fn illnesses(mutant: u16) -> Option<&'static [Illness]> {
         320 => Some(&[Illness::FullDisk]),
         321 => Some(&[Illness::CopyOfOtherMembers, Illness::CopyBeforeVote, Illness::OldCopy]),
         322 => Some(&[Illness::BadBlocks]),
-        323 => Some(&[Illness::ThinLink]),
+        ONLY_PONGS_COUNT => Some(&[Illness::ThinLink]),
         _ => None,
     }
 }

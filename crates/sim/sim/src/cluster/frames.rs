@@ -120,7 +120,7 @@ impl World {
     }
 
     /// Closes the connection between two members, and schedules its reopening.
-    fn lose_connection(&mut self, from: usize, to: usize) {
+    pub(super) fn lose_connection(&mut self, from: usize, to: usize) {
         self.forget_arrivals_between(from, to);
         for (at, peer) in [(from, to), (to, from)] {
             let down = self.now + self.rng.below(MS);

@@ -108,6 +108,17 @@ impl Network {
         self.thin.insert(member, bytes_per_second);
     }
 
+    /// The time at which the bulk lane of a link will have sent its queued messages.
+    pub(super) fn busy_until(&self, from: usize, to: usize) -> u64 {
+        self.free_at.get(&(from, to, false)).copied().unwrap_or_default()
+    }
+
+    /// Frees the bulk lane of a link whose connection has ended.
+    pub(super) fn empty_queue(&mut self, from: usize, to: usize) {
+        self.free_at.remove(&(from, to, false));
+        self.last_arrival.remove(&(from, to, false));
+    }
+
     /// From now on, delivers every message promptly and exactly once.
     pub(super) fn heal(&mut self) {
         self.cut.clear();

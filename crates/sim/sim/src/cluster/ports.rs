@@ -5,15 +5,16 @@ use std::{
     io,
     ops::Deref,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use crate::network::MemoryNetwork;
 use quorate_assembly::{Ports, Runtime, StorePeers};
 use quorate_etcd_server::ApplyLoop;
 use quorate_host::{Job, Jobs, Peers, Turns};
-use quorate_net::{Lane, StorePacket, handshake::CallerStanding};
+use quorate_net::{Lane, LinkLiveness, StorePacket, handshake::CallerStanding};
 use quorate_node::PeerMessage;
-use quorate_raft::NodeId;
+use quorate_raft::{Mono, NodeId};
 use quorate_vfs::MemoryVfs;
 
 use crate::rng::Rng;
@@ -29,6 +30,16 @@ pub(super) struct Outbox {
     /// The error of a task that the process cannot do without.
     failure: Mutex<Option<anyhow::Error>>,
     known: Mutex<Option<(BTreeSet<NodeId>, BTreeSet<NodeId>)>>,
+    /// The peers behind thin links.
+    links: Mutex<BTreeMap<NodeId, LinkReport>>,
+}
+
+/// The transport's knowledge of the bulk lane from and to one peer.
+#[derive(Debug, Default)]
+pub(super) struct LinkReport {
+    /// The outgoing connection, and the time at which it was in that state.
+    pub(super) sending: Option<(Mono, LinkLiveness)>,
+    pub(super) is_receiving: bool,
 }
 
 impl Outbox {
@@ -60,6 +71,16 @@ impl Outbox {
         lock(&self.failure).take()
     }
 
+    /// Updates the knowledge of the link to `peer`.
+    pub(super) fn report_link(&self, peer: NodeId, update: impl FnOnce(&mut LinkReport)) {
+        update(lock(&self.links).entry(peer).or_default());
+    }
+
+    /// Forgets all such knowledge.
+    pub(super) fn forget_links(&self) {
+        lock(&self.links).clear();
+    }
+
     /// Takes all queued messages.
     pub(super) fn take(&self) -> Vec<(NodeId, PeerMessage)> {
         std::mem::take(&mut *lock(&self.sent))
@@ -84,6 +105,16 @@ impl Peers for Outbox {
     fn send(&self, to: NodeId, message: PeerMessage) -> bool {
         lock(&self.sent).push((to, message));
         true
+    }
+
+    fn is_in_transit(&self, to: NodeId, age: Duration) -> bool {
+        let age_ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+        let sending = lock(&self.links).get(&to).and_then(|link| link.sending);
+        sending.is_some_and(|(now, link)| link.is_in_transit(Mono(now.0.saturating_sub(age_ns))))
+    }
+
+    fn is_receiving(&self, from: NodeId) -> bool {
+        lock(&self.links).get(&from).is_some_and(|link| link.is_receiving)
     }
 
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {

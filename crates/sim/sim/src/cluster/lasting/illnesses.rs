@@ -140,6 +140,7 @@ impl World {
             }
             Patient::CrashLoop { .. } => {}
             Patient::ThinLink { transfer_ns, has_led } => {
+                self.tend_thin_links(member);
                 let has_led = has_led || self.leader() == Some(member);
                 return Patient::ThinLink { transfer_ns, has_led };
             }
@@ -156,5 +157,6 @@ impl World {
             self.size_disk(member);
         }
         self.network.heal();
+        self.forget_thin_links();
     }
 }

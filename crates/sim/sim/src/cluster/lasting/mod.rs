@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_vfs::MemoryVfs;
 
 pub(super) use self::plan::{Illness, RESERVE_BYTES};
-use self::{illnesses::Patient, replacement::Replacements};
+use self::{illnesses::Patient, replacement::Replacements, thin_link::Connection};
 use super::{
     plan::{MS, SECOND},
     step_for,
@@ -67,6 +67,8 @@ pub(super) struct Lasting {
     held_down: BTreeSet<usize>,
     /// The copies of volumes that are yet to be put back.
     copies: BTreeMap<usize, MemoryVfs>,
+    /// The connections over thin links, by sender and receiver.
+    connections: BTreeMap<(usize, usize), Connection>,
     replacements: Replacements,
     has_begun: bool,
     /// The number of illnesses of each kind, and of replacements.
@@ -83,6 +85,7 @@ impl Lasting {
             old_copies: BTreeSet::new(),
             held_down: BTreeSet::new(),
             copies: BTreeMap::new(),
+            connections: BTreeMap::new(),
             replacements: Replacements::default(),
             has_begun: false,
             tally: BTreeMap::new(),

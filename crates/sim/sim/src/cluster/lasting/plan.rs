@@ -58,6 +58,7 @@ impl Illness {
         Self::DamagedLog,
         Self::DamagedState,
         Self::CrashLoop,
+        Self::ThinLink,
         Self::OneWayLink,
     ];
 
