@@ -166,6 +166,9 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(312, "a recovery gives out a keyspace's id again", "Quorate, 0.2.0"),
     of(313, "the archive dates a change by its replay after a crash", "Quorate, 0.2.0"),
     of(314, "the archive's lost past is not reported", "Quorate, 0.2.0"),
+    of(320, "one member's full disk stops the writes of all", "Quorate, 0.5.0"),
+    of(321, "a member runs on from an old copy of its volume", "Quorate, 0.5.0"),
+    of(322, "a bad block of the state ends the member", "Quorate, 0.5.0"),
     of(323, "a connection is dead without a pong, however much data it moves", "Quorate, 0.5.0"),
 ];
 

@@ -175,6 +175,9 @@ const BUGS: &[(u16, Bug)] = &[
     (FEATURES_UNCHECKED, Bug::FeaturesUnchecked),
     (ARCHIVE_TIMES_INFERRED, Bug::ArchiveTimesInferred),
     (ARCHIVE_LOSS_UNREPORTED, Bug::ArchiveLossUnreported),
+    (320, Bug::OneDiskStopsAll),
+    (321, Bug::GenerationsIgnored),
+    (322, Bug::StateDamageEnds),
 ];
 
 /// Enables a bug, in a build with the `mutants` feature.

@@ -371,12 +371,17 @@ impl World {
 fn compare(truth: &Running, shown: &Running, told: Told) -> Result<(), String> {
     let right = truth.handle.reader();
     let wrong = shown.handle.reader();
-    if right.applied() != wrong.applied() {
+    // A state that lacks its own records shows nothing until a peer has sent them.
+    if wrong.is_incomplete() && shown.handle.serves() {
+        return Err("it serves an incomplete state".to_owned());
+    }
+    if right.applied() != wrong.applied() && !wrong.is_incomplete() {
         return Err(format!("applied {:?} instead of {:?}", wrong.applied(), right.applied()));
     }
     // A flipped bit that is detected on reading gives an error, which is not a wrong answer.
     if let (Ok(right), Ok(wrong)) = (right.hash_kv(0), wrong.hash_kv(0))
         && right != wrong
+        && !shown.handle.reader().is_incomplete()
     {
         return Err(format!("the state is {wrong:?} instead of {right:?}"));
     }

@@ -181,7 +181,8 @@ impl Checker {
             // A witness's state differs from that of all other members.
             return Ok(());
         }
-        let Some(reader) = member.reader() else { return Ok(()) };
+        // An incomplete state waits for its damaged records, and is shown to no client.
+        let Some(reader) = member.reader().filter(|it| !it.is_incomplete()) else { return Ok(()) };
         let Some(seen) = self.seen.get_mut(member.number) else { return Ok(()) };
         let number = member.number;
         let applied = reader.applied();

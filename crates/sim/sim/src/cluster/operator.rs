@@ -250,6 +250,7 @@ impl World {
                 CallerStanding::Member => {}
                 CallerStanding::Removed => dials.handle.is_removed(one.id),
                 CallerStanding::Unknown => {
+                    self.show_evidence(other.number, member);
                     running.handle.found_at(other.id, format!("m{}:2380", other.number));
                 }
             }

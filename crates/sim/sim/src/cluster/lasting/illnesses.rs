@@ -129,7 +129,6 @@ impl World {
         let until = self.now + RENEWED_NS;
         let Some(one) = self.members.get_mut(member) else { return patient };
         match patient {
-            Patient::FullDisk { .. } | Patient::ChangedFiles => {}
             Patient::SlowDisk { sync_ns } => one.slow_disk = (until, sync_ns),
             Patient::LoneCopy { called_by } => one.is_hidden = self.now < called_by,
             Patient::HungDisk => one.hung_until = until,
@@ -138,7 +137,6 @@ impl World {
                 let lifetime_ns = self.lasting.rng.within(LIFETIME_NS.0, LIFETIME_NS.1);
                 return Patient::CrashLoop { dies_at: self.now + lifetime_ns };
             }
-            Patient::CrashLoop { .. } => {}
             Patient::ThinLink { transfer_ns, has_led } => {
                 self.tend_thin_links(member);
                 let has_led = has_led || self.leader() == Some(member);
@@ -147,6 +145,7 @@ impl World {
             Patient::OneWayLink { sends } => {
                 self.cut(until, |from, to| member == if sends { to } else { from });
             }
+            Patient::FullDisk { .. } | Patient::ChangedFiles | Patient::CrashLoop { .. } => {}
         }
         patient
     }

@@ -218,7 +218,8 @@ impl World {
             if reader.is_out_of_space() {
                 return Some(format!("member {member} still has the alarm NOSPACE"));
             }
-            let error = reader.hash_kv(0).err()?;
+            let error = reader.hash_kv(0).err().map(|error| error.to_string());
+            let error = error.or_else(|| reader.damage().map(|damage| damage.to_string()))?;
             Some(format!("member {member} still can't read its state: {error}"))
         })
     }

@@ -53,10 +53,15 @@ pub(in crate::cluster) enum Illness {
 impl Illness {
     /// The illnesses that seeds draw.
     pub(super) const DRAWN: &[Self] = &[
+        Self::FullDisk,
         Self::SlowDisk,
         Self::HungDisk,
         Self::DamagedLog,
         Self::DamagedState,
+        Self::BadBlocks,
+        Self::OldCopy,
+        Self::CopyOfOtherMembers,
+        Self::CopyBeforeVote,
         Self::CrashLoop,
         Self::ThinLink,
         Self::OneWayLink,

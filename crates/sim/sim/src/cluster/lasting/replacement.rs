@@ -9,8 +9,8 @@ use std::{
     sync::Arc,
 };
 
-use quorate_etcd_server::{ReplacementStatus, fate};
-use quorate_host::{Identity, RecoveredIdentity, is_damage};
+use quorate_etcd_server::{ReplacementStatus, fate, needs_replacement};
+use quorate_host::{Identity, RecoveredIdentity};
 use quorate_vfs::Vfs;
 
 use crate::{
@@ -48,9 +48,9 @@ struct Request {
 }
 
 impl World {
-    /// Notes the error of a process that ends, if it is damage.
+    /// Notes the error of a process that ends, if it calls for a replacement.
     pub(in crate::cluster) fn note_damage(&mut self, member: usize, error: &anyhow::Error) {
-        if self.lasting.harmed.contains(&member) && is_damage(error) {
+        if self.lasting.harmed.contains(&member) && needs_replacement(error) {
             self.lasting.replacements.notes.insert(member, format!("{error:#}"));
         }
     }

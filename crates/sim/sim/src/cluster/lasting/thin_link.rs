@@ -9,7 +9,7 @@ use quorate_net::{Limits, LinkLiveness, ReceiptTimer};
 use quorate_raft::Mono;
 
 use super::illnesses::Patient;
-use crate::cluster::{bugs, plan::SECOND, ports::LinkReport, world::World};
+use crate::cluster::{bugs, plan::SECOND, world::World};
 
 /// The bandwidth of a thin link, in bytes per second. The clients' load needs a tenth of it.
 const BYTES_PER_SECOND: u64 = 20_000;
@@ -80,7 +80,7 @@ impl World {
         if let Some(((sender, sent), (receiver, received))) = ends {
             sent.report_link(receiver, |link| link.sending = Some((Mono(now), liveness)));
             let is_receiving = receipts.is_receiving(Mono(now));
-            received.report_link(sender, |link: &mut LinkReport| link.is_receiving = is_receiving);
+            received.report_link(sender, |link| link.is_receiving = is_receiving);
             if !liveness.is_dead(Mono(now)) {
                 return;
             }
