@@ -94,5 +94,5 @@ class Clients:
         """The acknowledged keys that a linearizable read lacks, or has with another value."""
         wanted = dict(self.acknowledged)
         pairs = member.ask("kv/range", key=encoded(b"\0"), range_end=encoded(b"\0")).get("kvs", [])
-        found = {base64.b64decode(pair["key"]).decode(): digest(base64.b64decode(pair["value"])) for pair in pairs}
+        found = {base64.b64decode(pair["key"]).decode(): digest(base64.b64decode(pair.get("value", ""))) for pair in pairs}
         return [key for key in wanted if found.get(key) != wanted[key]]
