@@ -59,6 +59,9 @@ pub(super) fn leave_old_copy(
     member: NodeId,
     error: anyhow::Error,
 ) -> anyhow::Error {
+    if let Err(failure) = replace::mark_store_old(&config.data_dir) {
+        return error.context(failure);
+    }
     let Some(found) = error.downcast_ref::<OldCopy>().filter(|_| config.replaces_damaged) else {
         return error;
     };

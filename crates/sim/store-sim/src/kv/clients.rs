@@ -323,7 +323,7 @@ impl StoreWorkload for PairWorkload {
         self.probes = Probes::new(&self.keys, grows);
     }
 
-    fn probe(&mut self, cluster: &mut StoreCluster) -> Option<String> {
+    fn probe(&mut self, cluster: &mut StoreCluster) -> Option<(usize, String)> {
         let mut first = None;
         for (writes, key) in self.probes.unserved().cloned().collect::<Vec<_>>() {
             let placement = cluster.table.get(PLACEMENT_REGION);
@@ -356,7 +356,7 @@ impl StoreWorkload for PairWorkload {
         }
         // The final requests are due again after this phase.
         self.finished.clear();
-        first
+        first.map(|first| (self.probes.unserved().count(), first))
     }
 
     fn finish(&mut self, cluster: &mut StoreCluster) -> bool {

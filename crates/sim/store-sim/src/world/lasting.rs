@@ -13,6 +13,8 @@ use crate::{Breach, StoreCheck, StoreCluster, plan::MS};
 
 /// The time in which every key must be read and written once: fifteen election timeouts.
 const ANSWER_NS_MAX: u64 = 3_000 * MS;
+/// With a lower limit of requests, that time counts from the last key that was served.
+const REQUESTS_AT_ONCE_MIN: usize = 64;
 /// The pause between two rounds of such requests.
 const ROUND_GAP_NS: u64 = 300 * MS;
 /// The interval at which a client that has no answer looks for the leader again.
@@ -96,9 +98,15 @@ impl World<'_> {
 
     /// Waits until every key has been read and written. Without `grows`, the writes are deletions.
     fn demand_answers(&mut self, grows: bool) -> Result<(), Breach> {
-        let deadline = self.cluster.now + ANSWER_NS_MAX;
+        let mut deadline = self.cluster.now + ANSWER_NS_MAX;
+        let mut fewest = usize::MAX;
         self.workload.begin_probes(grows);
-        while let Some(unserved) = self.workload.probe(&mut self.cluster) {
+        while let Some((missing, unserved)) = self.workload.probe(&mut self.cluster) {
+            // A store that takes only a few requests at a time can't serve all its regions at once.
+            if self.plan.config.requests_max < REQUESTS_AT_ONCE_MIN && missing < fewest {
+                fewest = missing;
+                deadline = self.cluster.now + ANSWER_NS_MAX;
+            }
             StoreCheck::Availability.require(self.cluster.now < deadline, || {
                 let hosts = self.cluster.hosts.iter();
                 let ill: Vec<_> = hosts.filter_map(|(id, it)| Some((id.0, it.illness?))).collect();

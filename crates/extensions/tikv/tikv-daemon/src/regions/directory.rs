@@ -111,8 +111,10 @@ impl StoreDirectory {
     pub(super) fn count_start(&self, number: u64) -> u64 {
         let count = || {
             self.set_number(number)?;
-            self.was_forced.fetch_or(self.has(USE_ANYWAY_FILE), Relaxed);
-            self.discard(OLD_STORE_FILE)?;
+            if self.has(USE_ANYWAY_FILE) {
+                self.was_forced.store(true, Relaxed);
+                self.discard(OLD_STORE_FILE)?;
+            }
             self.discard(USE_ANYWAY_FILE).map(|()| number)
         };
         self.counted(count())
@@ -229,6 +231,9 @@ mod tests {
         assert_eq!(directory.contents().unwrap(), found(9, false));
         directory.mark_old_copy().unwrap();
         assert_eq!(directory.contents().unwrap(), found(0, false));
+        assert_eq!(directory.count_start(10), 10);
+        assert_eq!(directory.contents().unwrap(), found(0, false));
+        fs::write(directory.path().join(USE_ANYWAY_FILE), "").unwrap();
         assert_eq!(directory.count_start(10), 10);
         assert_eq!(directory.contents().unwrap(), found(10, false));
         fs::write(directory.path().join(CLAIM_FILE), "quorate store 2\n").unwrap();

@@ -85,6 +85,11 @@ impl SharedLog {
         }
     }
 
+    /// Whether a batch is being written.
+    pub(crate) fn is_lent(&self) -> bool {
+        self.wal.is_none()
+    }
+
     pub(crate) fn stage(&mut self, write: LogWrite) {
         self.unwritten_bytes += write.bytes();
         match self.fenced.get_mut(&write.record().group()) {

@@ -8,6 +8,7 @@ mod checksums;
 mod congestion;
 mod copies;
 mod damage;
+mod hung_log;
 mod logs;
 mod merges;
 mod moves;
@@ -46,6 +47,7 @@ pub(crate) struct Upkeep {
     checksums: Checksums,
     reclaims: space::ReclaimPace,
     full: room::FullStores,
+    log_watch: hung_log::LogWatch,
     pub(crate) congestion: congestion::Congestion,
     next_tick: Mono,
     next_sweep: Mono,
@@ -60,6 +62,7 @@ impl Upkeep {
             reclaims: space::ReclaimPace::new(now),
             full: room::FullStores::default(),
             congestion: congestion::Congestion::default(),
+            log_watch: hung_log::LogWatch::default(),
             merges: BTreeMap::new(),
             moves: BTreeMap::new(),
             unmeasured: BTreeSet::new(),
@@ -140,10 +143,16 @@ impl RegionStore {
         self.measure_some()
     }
 
+    /// The most leaderships that an ill store gives up in a sweep. Each costs an election.
+    fn hand_overs_per_sweep(&self) -> usize {
+        self.config.wakes_per_heartbeat.max(self.config.sweep_regions_max)
+    }
+
     fn sweep(&mut self) -> Result<(), StoreError> {
         self.reclaim_if_full();
         self.sweep_full_stores();
         self.sweep_links();
+        self.hand_over_if_log_hangs();
         self.compact_engine()?;
         self.sweep_throttle()?;
         self.find_damage()?;

@@ -234,9 +234,7 @@ impl RegionStore {
         if self.disk_level().is_full() {
             let led = self.replicas.iter().filter(|it| it.leads()).map(RegionReplica::region);
             let movable = led.filter(|region| self.has_quorum_with_room(*region));
-            // Each transfer is an election.
-            let pace = self.config.wakes_per_heartbeat.max(self.config.sweep_regions_max);
-            for region in movable.take(pace).collect::<Vec<_>>() {
+            for region in movable.take(self.hand_overs_per_sweep()).collect::<Vec<_>>() {
                 self.hand_over_for_room(region);
             }
         }

@@ -36,12 +36,16 @@ pub(crate) struct Ports {
     pub(crate) holds_flushes: AtomicBool,
     /// Bulk data is on its way over all links of this store, in both directions.
     pub(crate) is_link_busy: AtomicBool,
+    /// No write of the log ends.
+    pub(crate) holds_log: AtomicBool,
     jobs: Mutex<Vec<(JobKind, StoreJob)>>,
 }
 
 impl Ports {
     pub(crate) fn run_jobs(&self) {
-        let may_run = |kind| kind != JobKind::Flush || !self.holds_flushes.load(Relaxed);
+        let holds = [(JobKind::Flush, &self.holds_flushes), (JobKind::Log, &self.holds_log)];
+        let may_run =
+            |kind| !holds.iter().any(|(held, is_on)| *held == kind && is_on.load(Relaxed));
         self.jobs.lock().extract_if(.., |job| may_run(job.0)).for_each(|(_, job)| job());
     }
 }

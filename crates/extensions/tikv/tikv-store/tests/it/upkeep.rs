@@ -154,3 +154,18 @@ fn region_is_split_behind_a_first_key_whose_versions_fill_it() {
     rig.run(2_000);
     assert_eq!(rig.leader(3).1.split_key, Some("item0".into()));
 }
+
+#[test]
+fn store_whose_log_hangs_hands_over_its_idle_regions() {
+    let mut rig = Rig::new(3, &["m".to_owned()]).started(3);
+    let ill = rig.leader(2).1.replica.store();
+    let other = StoreId(ill.0 % 3 + 1);
+    rig.order(3, RegionOrder::TransferLeader(other)).unwrap();
+    rig.run(2_000);
+    rig.running[&ill.0].ports.holds_log.store(true, std::sync::atomic::Ordering::Relaxed);
+    rig.run(1_000);
+    assert_eq!(rig.leader(2).1.replica.store(), ill, "an idle log is not a hung one");
+    rig.put(3, "x", "1");
+    rig.run(1_000);
+    assert_ne!(rig.leader(2).1.replica.store(), ill);
+}

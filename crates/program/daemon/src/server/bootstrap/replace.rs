@@ -19,10 +19,14 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use quorate_assembly::{REPLACED_FILE, peer_hints};
-use quorate_cli_common::{flags::peer_urls::are_equivalent, logging::names};
+use quorate_cli_common::{
+    datadir::{OLD_STORE_FILE, STORE_DIR},
+    flags::peer_urls::are_equivalent,
+    logging::names,
+};
 use quorate_duties::may_replace_again;
-use quorate_etcd_server::{ReplacementStatus, ServerConfig, fate_by};
-use quorate_host::{Identity, RecoveredIdentity, address};
+use quorate_etcd_server::{ReplacementStatus, ServerConfig, ServerStartError, fate_by};
+use quorate_host::{Identity, OldCopy, RecoveredIdentity, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_tls::Tls;
@@ -95,9 +99,25 @@ pub(crate) fn replace(
 ) -> anyhow::Result<()> {
     let remains = RecoveredIdentity::find(&disk(), &config.data_dir)
         .context("the owner of the files is unknown")?;
+    if let Some(ServerStartError::Generations(cause)) = damage.downcast_ref()
+        && cause.is::<OldCopy>()
+    {
+        mark_store_old(&config.data_dir)?;
+    }
     let note = DamageNote::new(remains.identity.me, damage);
     note.write(&RealVfs, &config.data_dir);
     replace_noted(config, &remains, &note, events)
+}
+
+/// Keeps the successor of an old copy from running that copy's store of regions. The store's own
+/// count can miss it: a copy that has led itself has counted on.
+pub(crate) fn mark_store_old(data_dir: &Path) -> anyhow::Result<()> {
+    let store = data_dir.join(STORE_DIR);
+    if !store.exists() {
+        return Ok(());
+    }
+    let mark = fs::File::create(store.join(OLD_STORE_FILE)).and_then(|_| RealVfs.sync_dir(&store));
+    mark.with_context(|| format!("mark {} as an old copy", store.display()))
 }
 
 /// Carries out the replacement that the stored `note` calls for.

@@ -101,6 +101,28 @@ fn old_copy_of_a_store_is_set_aside_and_rebuilt() {
 }
 
 #[test]
+fn successor_of_an_old_copy_does_not_run_its_store() {
+    let (members, mut programs, ids) = cluster();
+    let store = members.store_dir(0);
+    let dir = store.with_file_name("");
+    let old = members.home.path().join("old");
+    stop(programs.remove(0));
+    copy(&dir, &old);
+    let program = members.start(0, "--tikv");
+    assert_eq!(members.store_of(0), ids[0]);
+    stop(program);
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&old, &dir).unwrap();
+    // As if the copy had counted on in a cluster of its own.
+    let counted = format!("start-{}", number_in(&store).unwrap());
+    fs::rename(store.join(counted), store.join("start-1000000")).unwrap();
+    let _successor = members.start(0, "--tikv");
+    wait_logged(&members.log(0), "this member was replaced");
+    assert_eq!(members.store_of(0), 4);
+    assert_eq!(members.ctl("raw get kept"), "kept\nvalue\n");
+}
+
+#[test]
 fn store_that_was_retired_by_force_returns_with_its_directory() {
     let (members, mut programs, ids) = cluster();
     stop(programs.remove(0));
