@@ -2,10 +2,14 @@
 
 use std::{path::Path, sync::Arc};
 
-use quorate_etcd_api::backend::{Backend, MembersChange};
+use quorate_etcd_api::{
+    Front, Settings,
+    backend::{Backend, MembersChange},
+    handle::kv,
+};
 use quorate_etcd_kv::Command;
 use quorate_etcd_member::ServerConfig;
-use quorate_etcd_proto::etcdserverpb::PutRequest;
+use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_host::RecoveredIdentity;
 use quorate_node::PeerMessage;
 use quorate_raft::{EntryId, Index, Message, Term};
@@ -202,7 +206,9 @@ fn member_with_a_conflict_answers_no_read() {
     let (mut cluster, leader, follower, _) = with_young_copy(&ServerConfig::default());
     let handle = cluster.handle(follower);
     cluster.wait(handle.read_barrier()).unwrap();
-    assert!(handle.read_refusal().is_none());
+    let front = Front::new(handle.clone(), Settings::default(), Arc::default());
+    let get = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
+    cluster.wait(kv::range(&front, get.clone())).unwrap();
     // A leader of the next term has another second entry.
     let term = Term(handle.raft_term() + 1);
     let prev = EntryId { term, index: Index(2) };
@@ -213,6 +219,7 @@ fn member_with_a_conflict_answers_no_read() {
     cluster.pass_ms(11_000);
     let error = cluster.wait(handle.read_barrier()).unwrap_err();
     assert!(error.to_string().contains("its log conflicts"), "{error}");
+    assert_eq!(cluster.wait(kv::range(&front, get)).unwrap_err().to_string(), error.to_string());
     assert!(handle.status().errors[0].contains("only copy"));
     cluster.wait(cluster.handle(leader).read_barrier()).unwrap();
 }
