@@ -164,7 +164,12 @@ def old_directory(world: World) -> None:
         # Regions on two stores cannot spare the old store.
         if world.cluster.has_regions and world.cluster.of_kind("witness"):
             replace(world, victim)
+            return
         world.await_replicas()
+        if world.cluster.has_regions:
+            # This start ends the finding of a replaced store.
+            world.machine.stop(victim)
+            world.machine.start(victim)
         return
     world.cluster.doctor_names("store-down" if victim.kind == "store" else "entries-lost")
     if world.consensus == "bft":
