@@ -131,7 +131,9 @@ impl World {
         let is_raft = matches!(message, PeerMessage::Raft { .. });
         let calls = one.disk.counts();
         running.handle.take_peer_message(sender, message);
-        if is_raft {
+        // A member holds a peer's messages back until that peer has confirmed its directory, and
+        // drops them while its disk is full. Those do not wait for the Raft side.
+        if is_raft && running.handle.host().inputs() > 0 {
             one.unheard_since.get_or_insert(now);
         }
         self.look_at_calls(to, calls, "whoever reads what the members say")?;
