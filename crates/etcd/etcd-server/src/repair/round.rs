@@ -124,7 +124,8 @@ impl Round {
                     return Ok(Progress::Waiting);
                 }
                 Ok(Patched::Early) => {
-                    (self.learned.was_late, self.learned.may_change) = (true, true)
+                    self.learned.was_late = true;
+                    self.learned.may_change = true;
                 }
                 Ok(Patched::Outdated) => self.learned.may_change = true,
                 Ok(Patched::Refused(why)) => warn_of_refusal(source, why),

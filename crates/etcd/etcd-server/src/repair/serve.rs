@@ -36,7 +36,7 @@ pub(crate) fn rows(
             server.state.reader.load().rows(&request).into()
         };
         host.beside(Box::new(move |has_room| {
-            done(if has_room { read() } else { Answer::TryAgain })
+            done(if has_room { read() } else { Answer::TryAgain });
         }));
     };
     shared.replica.inspect(Waiter::Call(Box::new(then)));

@@ -1,5 +1,7 @@
 //! Cutting a failing run of whole servers down: its settings become simpler and its faults fewer, as long as it fails alike.
 
+#![expect(clippy::result_large_err, reason = "an outcome is returned once for each run")]
+
 use quorate_sim_kit::minimise;
 
 use super::{

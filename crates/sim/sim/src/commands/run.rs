@@ -97,7 +97,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     match order.world.name {
         "core" => println!("{}", quorate_sim_marks::report(&["quorate-raft"])),
         "full" | "lasting" => {
-            println!("{}", quorate_sim_marks::report(&["disk", "runtime", "etcd"]))
+            println!("{}", quorate_sim_marks::report(&["disk", "runtime", "etcd"]));
         }
         _ => println!(
             "{}",

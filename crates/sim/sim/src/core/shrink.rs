@@ -5,6 +5,8 @@
 //! everything else what is left of the plan is run with a tape of every call to the world, and the tape is cut down further, by `story`.
 //! Several seeds that fail may be tried, and the shortest story is told.
 
+#![expect(clippy::result_large_err, reason = "an outcome is returned once for each run")]
+
 use quorate_sim_kit::minimise;
 
 use super::alike::{Alike, Aside};

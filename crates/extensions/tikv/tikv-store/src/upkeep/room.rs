@@ -267,7 +267,9 @@ impl RegionStore {
         (known.commit, known.last) = (view.commit, view.last.index);
         self.upkeep.full.regions.insert(region, known);
         if self.is_offer_due(region) {
-            full.into_iter().for_each(|member| self.want_snapshot(region, member.into()));
+            for member in full {
+                self.want_snapshot(region, member.into());
+            }
         }
     }
 }

@@ -111,7 +111,9 @@ impl World {
     pub(super) fn endure_lasting_faults(&mut self) -> Result<(), Violation> {
         self.lasting.has_begun = true;
         let present = self.present();
-        present.iter().for_each(|member| self.size_disk(*member));
+        for member in &present {
+            self.size_disk(*member);
+        }
         let probes = self.add_probes(&present);
         let patients = self.choose_patients(present);
         self.lasting.given.clone_from(&patients);
