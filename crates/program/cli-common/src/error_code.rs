@@ -199,7 +199,7 @@ const CODES: &[ErrorCode] = &[
         name: "directory-damaged",
         page: include_str!("../errors/directory-damaged.md"),
         signs: &["corrupt at offset", "logs are damaged"],
-        help: "keep the directory, check the disk, and replace the member",
+        help: "keep the directory, check the disk, and ask quorate ctl doctor whether the member repairs itself",
     },
     ErrorCode {
         name: "backup-damaged",

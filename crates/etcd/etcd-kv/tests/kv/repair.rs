@@ -96,7 +96,9 @@ impl Replica {
             for (path, _) in replica.tables() {
                 let content = replica.vfs.content(&path).unwrap();
                 let at = content.windows(bytes.len()).position(|it| it == bytes);
-                at.into_iter().for_each(|at| replica.vfs.flip(&path, at as u64, 1));
+                if let Some(at) = at {
+                    replica.vfs.flip(&path, at as u64, 1);
+                }
             }
         });
         assert!(spoilt.has_damage());
@@ -115,7 +117,9 @@ impl Replica {
 
     /// Reads all, so that damage is found.
     fn has_damage(&self) -> bool {
-        TABLES.into_iter().for_each(|table| drop(self.rows(table)));
+        for table in TABLES {
+            drop(self.rows(table));
+        }
         self.store.reader().damage().is_some()
     }
 

@@ -20,7 +20,7 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_disk::backup::Export;
 use quorate_etcd_kv::{
-    Command, HashKv, Reader, Reply, RequestError,
+    Command, HashKv, ReadError, Reader, Reply, RequestError,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_kv::{auth::Privilege, lessor::lease_owner};
@@ -451,7 +451,7 @@ impl Backend for Handle {
         self.warn_if_backup_lacks_regions();
         let mut export = Export::new(reader, self.provenance());
         let next = move || {
-            let chunk = export.next()?.map_err(|error| ServerError::Internal(error.to_string()));
+            let chunk = export.next()?.map_err(|error| ReadError::Store(error).into());
             Some(chunk.map(|chunk| (chunk, export.size_bytes())))
         };
         Ok(SnapshotStream { chunks: Box::new(std::iter::from_fn(next)) })

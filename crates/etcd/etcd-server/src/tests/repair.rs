@@ -153,6 +153,8 @@ fn every_member_has_a_bad_block_and_all_heal() {
         let refused = get(&cluster, member, 10 * member).unwrap_err();
         assert!(matches!(&refused, ServerError::Damaged(why) if why.contains(".table")));
         assert_eq!(format!("{:?}", status_of(&refused).code()), "Unavailable");
+        let mut chunks = cluster.handle(member).snapshot().unwrap().chunks;
+        assert!(matches!(chunks.find_map(Result::err), Some(ServerError::Damaged(_))));
         assert_eq!(get(&cluster, member, 10 * member + 5).unwrap(), value(10 * member + 5));
         assert_eq!(finding(&cluster, member).unwrap().severity, Severity::Warning);
     }

@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(begun(&mut elections, 0, |_| Standing::Running), [1, 2, 3, 4, 5, 6, 7, 8]);
         assert_eq!(elections.next_deadline(), Some(Mono(20)));
         (900..999).for_each(|id| elections.enqueue(GroupId(id), Priority::Requested, Mono(1)));
-        assert_eq!(begun(&mut elections, 1, |_| Standing::Running), Vec::from_iter(900..940));
+        assert_eq!(begun(&mut elections, 1, |_| Standing::Running), (900..940).collect::<Vec<_>>());
     }
 
     #[test]

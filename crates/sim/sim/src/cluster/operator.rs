@@ -82,6 +82,11 @@ impl Operator {
         self.to_come.contains(&member) || self.gone.contains(&member)
     }
 
+    /// Whether the member's removal has begun. Its process may run on for a moment.
+    pub(super) fn is_removed(&self, member: usize) -> bool {
+        self.removed.contains(&member)
+    }
+
     /// The number of members that have not joined yet.
     pub(super) fn to_come(&self) -> usize {
         self.to_come.len()

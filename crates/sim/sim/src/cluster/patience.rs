@@ -10,6 +10,7 @@ use quorate_vfs::Counts;
 use super::{
     HEALED_LEAST_NS, LIVENESS_NS,
     call::{Answer, Ask, Call},
+    lasting::Lasting,
     member::Member,
     plan::{MS, Plan, SECOND},
     session::Session,
@@ -201,11 +202,11 @@ impl Session {
     ///
     /// # Errors
     /// The request that was refused early.
-    pub(super) fn look_refused(&mut self, plan: &Plan) -> Result<(), Violation> {
-        let Some((waited_ns, what)) = self.refusal.take() else { return Ok(()) };
+    pub(super) fn look_refused(&mut self, plan: &Plan, lasting: &Lasting) -> Result<(), Violation> {
+        let Some((member, waited_ns, what)) = self.refusal.take() else { return Ok(()) };
         let limit_ns = 5 * SECOND + 2 * plan.election_ns;
         let least_ns = limit_ns - limit_ns * plan.drift_ppm / 1_000_000;
-        if waited_ns >= least_ns {
+        if waited_ns >= least_ns || lasting.has_full_disk(member) {
             return Ok(());
         }
         let detail = format!("client {}: {what}", self.who.client);
@@ -234,7 +235,7 @@ impl Session {
         let detail =
             format!("{what} after {waited_ms} ms at member {}: {:?}", self.member, call.ask);
         if matches!(outcome, Some(Err(ServerError::NoLeader))) {
-            self.refusal = Some((waited_ns, detail.clone()));
+            self.refusal = Some((self.member, waited_ns, detail.clone()));
         }
         self.failure = Some((call.invoke, detail));
     }

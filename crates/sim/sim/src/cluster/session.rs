@@ -46,8 +46,9 @@ pub(super) struct Session {
     pub(super) alarm: Arc<Alarm>,
     /// The latest request that failed: when it was sent, and how it ended.
     pub(super) failure: Option<(u64, String)>,
-    /// The latest request that was refused for lack of a leader: its wait, and a description.
-    pub(super) refusal: Option<(u64, String)>,
+    /// The latest request that was refused for lack of a leader: its member, its wait, and a
+    /// description.
+    pub(super) refusal: Option<(usize, u64, String)>,
     /// The number of answers to linearizable requests.
     pub(super) answers: u64,
     /// The times of its last successful write and linearizable read.

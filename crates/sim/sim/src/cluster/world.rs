@@ -455,7 +455,9 @@ impl World {
         one.note_service(self.now);
         one.look_at_limits(self.plan.lower_limits.as_ref())?;
         one.look_awake(self.now, &self.plan)?;
-        self.sessions.iter_mut().try_for_each(|session| session.look_refused(&self.plan))?;
+        for session in &mut self.sessions {
+            session.look_refused(&self.plan, &self.lasting)?;
+        }
         // What a member without its disk believes counts for nothing; what others believe of it is seen at them.
         if self.lasting.is_old_copy(member) {
             self.checker.note_durable(one);

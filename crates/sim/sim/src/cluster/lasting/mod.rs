@@ -98,6 +98,11 @@ impl Lasting {
         self.old_copies.contains(&member)
     }
 
+    /// Whether the member's disk is full, so that it may pause and refuse its clients at once.
+    pub(super) fn has_full_disk(&self, member: usize) -> bool {
+        matches!(self.patients.get(&member), Some(Patient::FullDisk { .. }))
+    }
+
     fn count(&mut self, what: &'static str) {
         *self.tally.entry(what).or_default() += 1;
     }
@@ -140,7 +145,8 @@ impl World {
 
     /// The members that belong to the cluster now.
     fn present(&self) -> Vec<usize> {
-        (0..self.members.len()).filter(|member| !self.is_out(*member)).collect()
+        let belongs = |member: &usize| !self.is_out(*member) && !self.operator.is_removed(*member);
+        (0..self.members.len()).filter(belongs).collect()
     }
 
     /// Gives the plan's illnesses to as many members as the cluster can spare.
