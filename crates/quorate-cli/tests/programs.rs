@@ -39,8 +39,8 @@ mod ctl;
 #[path = "programs/ctl_limits.rs"]
 mod ctl_limits;
 #[cfg(test)]
-#[path = "programs/damaged_log.rs"]
-mod damaged_log;
+#[path = "programs/damaged_files.rs"]
+mod damaged_files;
 #[cfg(test)]
 #[path = "programs/demo.rs"]
 mod demo;

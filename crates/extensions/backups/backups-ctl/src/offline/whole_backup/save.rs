@@ -16,6 +16,7 @@ use quorate_duties::BackupPart;
 use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{MemberLocation, Provenance, StoppedMember};
+use quorate_etcd_kv::Store;
 use quorate_host::wall_clock_ms;
 use quorate_sorted::SharedSort;
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
@@ -23,7 +24,7 @@ use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
 use quorate_tikv_store::StoppedStore;
 use quorate_tikv_txn::LockOutcomes;
 
-use super::directories::StoppedCluster;
+use super::{directories::StoppedCluster, readable_keys};
 use crate::{
     encryption::{BackupSink, write_backup},
     manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
@@ -153,19 +154,24 @@ fn write_keys(
     if intact().next_back().is_some_and(|(.., member)| member.absent_majority(&given).is_empty()) {
         members.shared_sort_by_key(|(.., member)| !member.is_salvaged());
     }
+    let mut save = |store: &Store| {
+        let has_table = store.reader().store_table()?.is_some();
+        write_backup(store, Provenance::default(), &path, recipients)?;
+        let reader = store.reader();
+        facts.revision = reader.revision();
+        facts.locations = MemberLocation::all(&reader);
+        facts.index = reader.applied().index;
+        facts.timeline = reader.timeline()?;
+        anyhow::Ok(has_table)
+    };
+    let mut unsaved = Vec::new();
     while let Some((dir, _, member)) = members.pop() {
         let absent = member.absent_majority(&given);
         let is_salvaged = member.is_salvaged();
         let is_newest = Some(member.last()) == newest;
+        let state = member.applied_state();
         let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
-            let store = stages::follow(|meter| member.newest(engine, meter))?;
-            let has_table = store.reader().store_table()?.is_some();
-            write_backup(&store, Provenance::default(), &path, recipients)?;
-            let reader = store.reader();
-            (facts.revision, facts.locations) = (reader.revision(), MemberLocation::all(&reader));
-            facts.index = reader.applied().index;
-            facts.timeline = reader.timeline()?;
-            Ok(has_table)
+            save(&stages::follow(|meter| member.newest(engine, meter))?)
         });
         let has_table = match written {
             Ok(has_table) => has_table,
@@ -174,6 +180,7 @@ fn write_keys(
                     .warnings
                     .push(format!("etcd's keys in {} are left out: {error:#}", dir.display()));
                 is_damaged = true;
+                unsaved.push((dir, state));
                 continue;
             }
         };
@@ -197,6 +204,23 @@ fn write_keys(
             );
             if is_damaged { &mut manifest.gaps } else { &mut manifest.warnings }.push(note);
         }
+        return Some(has_table);
+    }
+    for (dir, state) in unsaved {
+        let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
+            let (store, lost) = readable_keys::copy(&state, engine)?;
+            Ok((save(&store)?, lost))
+        });
+        let Ok((has_table, lost)) = written else { continue };
+        manifest.gaps.push(format!(
+            "etcd's keys are from the damaged state in {}: they have revision {} and no history, \
+             may lack later writes, and lack {} damaged keys",
+            dir.display(),
+            state.revision(),
+            lost.len()
+        ));
+        let named = lost.iter().map(|key| format!("the key \"{}\" is lost", key.escape_ascii()));
+        manifest.gaps.extend(named);
         return Some(has_table);
     }
     manifest.gaps.push("etcd's keys are missing: no given directory has them".to_owned());

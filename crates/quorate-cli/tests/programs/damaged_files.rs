@@ -1,4 +1,4 @@
-//! `backup save` from stopped members whose Raft logs are damaged.
+//! `backup save` from stopped members whose Raft logs or states are damaged.
 
 use std::{fs, path::Path};
 
@@ -7,13 +7,27 @@ use crate::{
     process::{Program, ctl_at_last, free_ports, port_flags, quorate},
 };
 
-/// Inverts a byte of `marker` in the first segment of the log in `wal`.
-fn spoil(wal: &Path, marker: &str) {
-    let path = wal.join("0000000000000001.wal");
-    let mut log = fs::read(&path).unwrap();
-    let at = log.windows(marker.len()).position(|bytes| bytes == marker.as_bytes()).unwrap();
-    log[at] ^= 0xff;
-    fs::write(path, log).unwrap();
+/// Inverts a byte of `marker` in each file of `dir` that has it.
+fn spoil(dir: &Path, marker: &str) {
+    let mut spoilt = 0;
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        let mut content = fs::read(&path).unwrap();
+        if let Some(at) = content.windows(marker.len()).position(|it| it == marker.as_bytes()) {
+            content[at] ^= 0xff;
+            fs::write(path, content).unwrap();
+            spoilt += 1;
+        }
+    }
+    assert!(spoilt > 0, "no file has {marker}");
+}
+
+/// Starts a lone member from the backup `saved`.
+fn restored(home: &Path, port: u16) -> Program {
+    let peer = format!("http://127.0.0.1:{}", port + 1);
+    let member =
+        format!("--name=m0 --initial-cluster=m0={peer} --initial-advertise-peer-urls={peer}");
+    run(home, &format!("backup restore saved --data-dir=new0 {member}")).unwrap();
+    start(home, "new", &[port], 0)
 }
 
 fn run(home: &Path, line: &str) -> Result<String, String> {
@@ -57,11 +71,7 @@ fn state_and_later_entries_are_saved_beside_a_damaged_log() {
     }
     let saved = run(home, "backup save saved --data-dir=old0 --allow-incomplete").unwrap();
     assert!(saved.contains("whose log is damaged: they have revision"), "{saved}");
-    let peer = format!("http://127.0.0.1:{}", port + 1);
-    let member =
-        format!("--name=m0 --initial-cluster=m0={peer} --initial-advertise-peer-urls={peer}");
-    run(home, &format!("backup restore saved --data-dir=new0 {member}")).unwrap();
-    let _member = start(home, "new", &[port], 0);
+    let _member = restored(home, port);
     assert_eq!(ctl(port, &["get", "a", "c"]), "a\nin-the-state\nb\nin-the-log\n");
 
     fs::remove_dir_all(home.join("old0/member/quorate/wal")).unwrap();
@@ -86,4 +96,34 @@ fn intact_majority_is_preferred_to_a_damaged_member() {
     assert!(saved.contains("a whole backup") && saved.contains("cannot be used"), "{saved}");
     let refusal = run(home, "backup save two --data-dir=old1,old2").unwrap_err();
     assert!(refusal.contains("would be incomplete"), "{refusal}");
+}
+
+#[test]
+fn readable_keys_are_saved_from_a_damaged_state() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let port = free_ports();
+    let member = start(home, "old", &[port], 0);
+    // Each fills a block of its own.
+    let filler = |seed: u64| {
+        let number = |it: u64| format!("{:x}", (it + seed).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        (0..4000).map(number).collect::<Vec<_>>().concat()
+    };
+    ctl(port, &["put", "deleted", "value"]);
+    ctl(port, &["put", "lost", "older"]);
+    ctl(port, &["put", "filler", &filler(0)]);
+    ctl(port, &["put", "lost", &format!("<MARKER>{}", filler(10_000))]);
+    ctl(port, &["put", "filler", &filler(20_000)]);
+    ctl(port, &["del", "deleted"]);
+    ctl(port, &["del", "filler"]);
+    ctl(port, &["put", "kept", "value"]);
+    assert!(member.end(rustix::process::Signal::TERM).success());
+    spoil(&home.join("old0/member/quorate/state"), "<MARKER>");
+
+    let refusal = run(home, "backup save saved --data-dir=old0").unwrap_err();
+    assert!(refusal.contains("--allow-incomplete"), "{refusal}");
+    let saved = run(home, "backup save saved --data-dir=old0 --allow-incomplete").unwrap();
+    assert!(saved.contains("lack 1 damaged keys") && saved.contains("\"lost\" is lost"), "{saved}");
+    let _member = restored(home, port);
+    assert_eq!(ctl(port, &["get", "a", "z"]), "kept\nvalue\n");
 }
