@@ -131,6 +131,11 @@ impl Plan {
             self.members = if was_alone { 1 } else { 3 };
             self.joins = if was_alone { 2 } else { 1 };
         }
+        if self.illnesses.contains(&Illness::ThinLink) {
+            // As on TCP. An append that overtakes another is rejected, and the resends of the
+            // backlog would need more than the link carries.
+            self.network.overtakes = false;
+        }
         if first == Illness::CopyBeforeVote {
             self.members = 3;
         }
