@@ -10,7 +10,6 @@ use quorate_vfs::Counts;
 use super::{
     HEALED_LEAST_NS, LIVENESS_NS,
     call::{Answer, Ask, Call},
-    lasting::Lasting,
     member::Member,
     plan::{MS, Plan, SECOND},
     session::Session,
@@ -202,11 +201,17 @@ impl Session {
     ///
     /// # Errors
     /// The request that was refused early.
-    pub(super) fn look_refused(&mut self, plan: &Plan, lasting: &Lasting) -> Result<(), Violation> {
+    pub(super) fn look_refused(
+        &mut self,
+        plan: &Plan,
+        members: &[Member],
+    ) -> Result<(), Violation> {
         let Some((member, waited_ns, what)) = self.refusal.take() else { return Ok(()) };
         let limit_ns = 5 * SECOND + 2 * plan.election_ns;
         let least_ns = limit_ns - limit_ns * plan.drift_ppm / 1_000_000;
-        if waited_ns >= least_ns || lasting.has_full_disk(member) {
+        // A member that pauses for its full disk ends its waiting reads at once.
+        let running = members.get(member).and_then(|one| one.running.as_ref());
+        if waited_ns >= least_ns || running.is_some_and(|it| !it.handle.serves()) {
             return Ok(());
         }
         let detail = format!("client {}: {what}", self.who.client);

@@ -448,6 +448,9 @@ impl World {
         self.look_where_told(member)?;
         self.look_at_groups()?;
         self.check_whole_state(member)?;
+        for session in &mut self.sessions {
+            session.look_refused(&self.plan, &self.members)?;
+        }
         let Some(one) = self.members.get_mut(member) else { return Ok(()) };
         if let (Some(reader), Some(running)) = (one.reader(), &mut one.running) {
             running.views.note(reader.view());
@@ -455,9 +458,6 @@ impl World {
         one.note_service(self.now);
         one.look_at_limits(self.plan.lower_limits.as_ref())?;
         one.look_awake(self.now, &self.plan)?;
-        for session in &mut self.sessions {
-            session.look_refused(&self.plan, &self.lasting)?;
-        }
         // What a member without its disk believes counts for nothing; what others believe of it is seen at them.
         if self.lasting.is_old_copy(member) {
             self.checker.note_durable(one);

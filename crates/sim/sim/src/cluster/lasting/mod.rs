@@ -98,11 +98,6 @@ impl Lasting {
         self.old_copies.contains(&member)
     }
 
-    /// Whether the member's disk is full, so that it may pause and refuse its clients at once.
-    pub(super) fn has_full_disk(&self, member: usize) -> bool {
-        matches!(self.patients.get(&member), Some(Patient::FullDisk { .. }))
-    }
-
     fn count(&mut self, what: &'static str) {
         *self.tally.entry(what).or_default() += 1;
     }

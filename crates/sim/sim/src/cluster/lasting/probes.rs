@@ -25,6 +25,8 @@ const PAUSE_MAX_NS: u64 = 10 * SECOND;
 /// The times that a large entry may cross a thin link: to the leader, from it, and once more after
 /// an election.
 const CROSSINGS_MAX: u64 = 3;
+/// The member behind the link may also forward the entry again, when the leader reports a gap.
+const OWN_CROSSINGS_MAX: u64 = CROSSINGS_MAX + 1;
 /// The time after which a probe gives up a request.
 const PATIENCE_NS: u64 = 3 * SECOND;
 /// The time between an answer and a probe's next request.
@@ -108,8 +110,8 @@ impl World {
         let mut pause_ns = PAUSE_MAX_NS;
         for (ill, patient) in &self.lasting.patients {
             if let Patient::ThinLink { transfer_ns, .. } = patient {
-                pause_ns +=
-                    u64::from(self.waits_for_thin_link(member)) * CROSSINGS_MAX * transfer_ns;
+                let crossings = if *ill == member { OWN_CROSSINGS_MAX } else { CROSSINGS_MAX };
+                pause_ns += u64::from(self.waits_for_thin_link(member)) * crossings * transfer_ns;
             } else if *ill == member {
                 return None;
             }
