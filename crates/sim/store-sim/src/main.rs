@@ -13,6 +13,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "Usage: quorate-store-sim <command> [options]
 
   run      Run seeds: --seeds N --first-seed N --threads N --also FILE --hashes FILE
+           --lasting-ms N (0 leaves the phase of lasting faults out)
   trace    Print every event of one run: --seed N --scenario NAME --mutant NAME
            Sizes: --fault-ms N --lasting-ms N --faults N --noise 0|1 --orders N --clients N
            --regions N --stores N

@@ -170,6 +170,12 @@ impl StorePlan {
         self.orders.iter().any(|(given, weight)| *given == order && *weight > 0)
     }
 
+    /// Returns the plan with this duration of the phase of lasting faults, if one is given.
+    #[must_use]
+    pub fn with_lasting_ns(self, lasting_ns: Option<u64>) -> Self {
+        Self { lasting_ns: lasting_ns.unwrap_or(self.lasting_ns), ..self }
+    }
+
     fn focus_on(&mut self, illness: Illness) {
         self.illnesses = vec![(illness, 1)];
         self.faults_end = 400 * MS;

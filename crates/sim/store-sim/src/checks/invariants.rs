@@ -36,6 +36,8 @@ impl Invariants {
         events: &[StoreEvent],
     ) -> Result<bool, Breach> {
         let Some(host) = cluster.hosts.get_mut(&store) else { return Ok(false) };
+        // A copy of the last moments cannot be told, and may lack a merge's source.
+        let may_be_damaged = host.is_flipped || host.runs_on_copy();
         let Some(process) = &mut host.process else { return Ok(false) };
         let reported = process.reported.get_or_insert_default();
         let mut has_changed = false;
@@ -52,7 +54,7 @@ impl Invariants {
                 StoreEvent::Damaged(..) => {
                     cluster.coverage.add("damaged", 1);
                     StoreCheck::Failure
-                        .require(host.is_flipped, || format!("store {store}: {event:?}"))?;
+                        .require(may_be_damaged, || format!("store {store}: {event:?}"))?;
                 }
                 StoreEvent::Diverged { .. } => {
                     return Err(StoreCheck::Diverged.breach(format!("{event:?}")));

@@ -12,10 +12,16 @@ const MUTANT_SEEDS: u64 = 3_000;
 
 /// Runs seeds, and shrinks the lowest one that fails.
 pub(crate) fn run(words: &[String]) -> Outcome {
-    let arguments = Arguments::parse(words, &[&Seeds::OPTIONS[..], &["hashes"]].concat())?;
+    let arguments =
+        Arguments::parse(words, &[&Seeds::OPTIONS[..], &["hashes", "lasting-ms"]].concat())?;
+    let lasting_ns = match arguments.text("lasting-ms") {
+        Some(_) => Some(arguments.number_or("lasting-ms", 0_u64)?.saturating_mul(1_000_000)),
+        None => None,
+    };
+    let plan_of = |seed| StorePlan::new(seed).with_lasting_ns(lasting_ns);
     let mut runs = BTreeMap::new();
     Seeds::parse(&arguments, 100, |path| fs::read_to_string(path))?.run(
-        |seed| quorate_store_sim::run(&StorePlan::new(seed)),
+        |seed| quorate_store_sim::run(&plan_of(seed)),
         |seed, run| {
             if let Some(breach) = &run.breach {
                 println!("seed {seed} ({:?}) fails: {breach}", StorePlan::new(seed).scenario);
@@ -35,7 +41,7 @@ pub(crate) fn run(words: &[String]) -> Outcome {
         failed.extend(run.breach.is_some().then_some(*seed));
     }
     if let Some(seed) = failed.first() {
-        print_shrunk(StorePlan::new(*seed));
+        print_shrunk(plan_of(*seed));
     }
     println!("{}", quorate_sim_marks::report(&["extensions/tikv/tikv-store", "disk/lsm"]));
     println!("seeds={} failed={} {coverage}", runs.len(), failed.len());

@@ -59,6 +59,11 @@ impl VolumeCopy {
 }
 
 impl Host {
+    /// Whether the store has started from an old copy of its volume.
+    pub(crate) fn runs_on_copy(&self) -> bool {
+        self.copy.as_ref().is_some_and(VolumeCopy::has_started)
+    }
+
     fn swap_volume(&mut self) {
         if let Some(copy) = &mut self.copy {
             std::mem::swap(&mut self.vfs, &mut copy.vfs);

@@ -85,6 +85,16 @@ fn entries_behind_another_entry_than_the_applied_one_are_left_out() {
     assert_eq!(salvaged(&steps, &[3], (1, 2)), [0; 0]);
 }
 
+/// Entry 2 may follow another entry 1 than the applied one, and a later hole may have replaced it.
+#[test]
+fn first_entry_of_a_later_term_counts_only_after_the_last_hole() {
+    let other = |index, fill| save(1, index, vec![entry(1, fill, 5000)]);
+    let steps = [other(1, 7), one(1, 1, 1), one(2, 2, 2), other(2, 8), other(3, 9)];
+    assert_eq!(salvaged(&steps, &[1, 8], (1, 1)), [0; 0]);
+    let steps = [one(1, 1, 1), other(1, 7), one(2, 2, 2)];
+    assert_eq!(salvaged(&steps, &[7], (1, 1)), [2]);
+}
+
 #[test]
 fn unreadable_sector_costs_only_its_batch() {
     let vfs = written(&[one(1, 1, 1), one(2, 1, 2), one(3, 1, 3), one(4, 1, 4), one(5, 1, 5)]);

@@ -3,7 +3,7 @@
 
 use quorate_node::{Entry, NodeEvent, PeerMessage};
 use quorate_probe::rare;
-use quorate_raft::{AppendOutcome, GroupId, Message, NodeId};
+use quorate_raft::{AppendOutcome, EntryId, GroupId, Message, NodeId};
 use quorate_tikv_region::{MergeState, RegionId, ReplicaId, StoreId};
 
 use super::{Health, RegionStore, Removal, nanos, steps::CommitNotice};
@@ -205,7 +205,9 @@ impl RegionStore {
                 self.want_snapshot(region, replica);
             }
             StoreMessage::Query { region, replica } if replica.store() == from => {
-                self.tell_if_removed(region, replica)?;
+                if !self.tell_if_removed(region, replica)? {
+                    self.wake_for_lagging(region, replica)?;
+                }
             }
             StoreMessage::Damaged { region, replica } if replica.store() == from => {
                 self.note_damage_report(region, replica);
@@ -354,6 +356,23 @@ impl RegionStore {
                 self.outbox.push(replica.store(), StoreMessage::Probe { region, replica });
             }
         }
+    }
+
+    /// Wakes a hibernating leader for a member that lags. Such a member asks for votes, which wakes
+    /// the group, but only the members that it knows of, and all of those may have moved. So its
+    /// query stands for the pre-vote that it would have sent.
+    fn wake_for_lagging(&mut self, region: RegionId, member: ReplicaId) -> Result<(), StoreError> {
+        let Some(view) = self.node.view(region.group()).filter(|view| view.is_quiet) else {
+            return Ok(());
+        };
+        // Only a leader has peers.
+        if !view.peers().any(|it| it.node == member.member() && it.match_index < view.last.index) {
+            return Ok(());
+        }
+        let own = ReplicaId::from(view.id);
+        let last = EntryId::default();
+        let vote = Message::RequestVote { term: view.term, pre_vote: true, last, transfer: false };
+        self.receive_raft(region, member, own, vote)
     }
 
     /// Notifies another store's replica that it is removed, if this store has proof. Returns
