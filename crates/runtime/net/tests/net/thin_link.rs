@@ -77,6 +77,8 @@ fn outlasts_the_idle_limit(speaks_http: bool, bytes: usize) {
     let (one, two, rate) = linked(speaks_http);
     rate.store(16, SeqCst);
     one.transport.send(TWO, bulk(1, bytes)).unwrap();
+    // A ping may still pass a frame that is queued, but not one that has begun to arrive.
+    wait_until("the frame holds the pings up", || two.transport.is_receiving(ONE));
     let sent = Instant::now();
     wait_until("the frame has been arriving for longer than the idle limit", || {
         sent.elapsed() > IDLE_WAIT * 3 / 2 && two.transport.is_receiving(ONE)
