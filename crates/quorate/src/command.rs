@@ -25,7 +25,9 @@ pub(crate) const EPOCHS_VERSION: u8 = 4;
 pub(crate) const LINEAGE_VERSION: u8 = 5;
 /// The version of recoveries that hold a group before they switch it. The same holds.
 pub(crate) const RESTORES_VERSION: u8 = 6;
-pub(crate) const NEWEST_VERSION: u8 = RESTORES_VERSION;
+/// The version of programs' versions, and of the other formats that release 0.5.0 cannot read.
+pub(crate) const DEPLOYS_VERSION: u8 = 7;
+pub(crate) const NEWEST_VERSION: u8 = DEPLOYS_VERSION;
 
 /// The prefix of library commands. It is random, so that no command logged by a release without
 /// them begins with it.
