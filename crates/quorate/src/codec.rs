@@ -97,6 +97,11 @@ impl<'a> Decoder<'a> {
         Some(u64::from_le_bytes(self.0.split_off(..8)?.try_into().ok()?))
     }
 
+    /// The version of a state machine.
+    pub(crate) fn version(&mut self) -> Option<u32> {
+        self.u64()?.try_into().ok()
+    }
+
     pub(crate) fn flag(&mut self) -> Option<bool> {
         self.u8().filter(|value| *value <= 1).map(|value| value == 1)
     }

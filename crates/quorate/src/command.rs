@@ -57,6 +57,8 @@ pub(crate) enum Command<'a> {
     Hash,
     /// Changes the records, after replacing them with these if they belong to another cluster.
     Change(Records, Change),
+    /// Raises the group's version to this one, unless it is higher.
+    Raise(u32),
 }
 
 /// Encodes a program's command for the log.
@@ -82,6 +84,8 @@ impl<'a> Command<'a> {
             change.version()
         } else if matches!(self, Self::Ticks { .. }) {
             LINEAGE_VERSION
+        } else if matches!(self, Self::Raise(_)) {
+            DEPLOYS_VERSION
         } else {
             VERSION
         }
@@ -101,6 +105,7 @@ impl<'a> Command<'a> {
                 Self::Hash => to.u8(5),
                 Self::Change(seed, change) => change.encode(seed.encode(to.u8(6))),
                 Self::Ticks { count, after } => to.u8(7).u64(*count).u64(*after),
+                Self::Raise(version) => to.u8(8).u64((*version).into()),
             }
         })
     }
@@ -121,6 +126,7 @@ impl<'a> Command<'a> {
                 5 => Self::Hash,
                 6 => Self::Change(Records::decode(from)?, Change::decode(from)?),
                 7 => Self::Ticks { count: from.u64()?, after: from.u64()? },
+                8 => Self::Raise(from.version()?),
                 _ => return None,
             })
         })
@@ -152,6 +158,7 @@ mod tests {
         let fact = Change::Group(7, crate::replicated::GroupChange::Settle(2));
         let fact = Command::Change(Records::default(), fact).encode();
         assert_eq!(version_of(&fact), Some(EPOCHS_VERSION));
+        assert_eq!(version_of(&Command::Raise(1).encode()), Some(DEPLOYS_VERSION));
         assert_eq!(version_of(&[&MARK[..], &[9, 9]].concat()), Some(9));
     }
 }

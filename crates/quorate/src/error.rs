@@ -158,6 +158,23 @@ pub enum Error {
          `Member::give_up_group` or `Member::remove_group`"
     )]
     GroupLost,
+    /// The session has already applied this request id, or a later one, and the command differs
+    /// from that attempt's: an upgraded program may encode it differently, or it holds a time. This
+    /// attempt did nothing. Under another id, the command could take effect a second time.
+    #[error("this request id was applied before, with a command of other bytes")]
+    AlreadyApplied,
+    /// The command [needs](crate::Machine::version_of) this version, and the group has a lower one.
+    /// Nothing was done.
+    #[error(
+        "the command needs version {0} of its group: upgrade all members, and call `Member::raise_version`"
+    )]
+    VersionNotRaised(u32),
+    /// The member with this number has a lower [version](crate::Machine::VERSION) than the call
+    /// needs, or announces none. Nothing was done.
+    #[error(
+        "member {0} runs an older version of the state machine, or does not answer: upgrade and start it, or remove it"
+    )]
+    OlderProgram(u64),
 }
 
 impl Error {
@@ -167,6 +184,8 @@ impl Error {
             Self::NoLeader | Self::Overloaded | Self::Faulted | Self::TooLarge => true,
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
             Self::OlderRelease | Self::NotHere | Self::GroupLost => true,
+            Self::VersionNotRaised(_) | Self::OlderProgram(_) => true,
+            Self::AlreadyApplied => false,
             Self::Timeout | Self::Unknown(_) | Self::Stopped | Self::GroupFailed => false,
             Self::SessionExpired | Self::AnswerLost | Self::GroupRemoved => false,
         }

@@ -38,6 +38,9 @@ pub enum FatalKind {
     Panic,
     /// None of the other kinds. A later release may give such an error a kind of its own.
     Other,
+    /// The group, or the backup, has a later version than this program's
+    /// [state machine](crate::Machine::VERSION).
+    OlderProgram,
 }
 
 impl FatalKind {

@@ -66,6 +66,7 @@
 //! |---|---|
 //! | a large state, or one in a database | [`Machine`], [`AsyncMachine`] |
 //! | the log in another database | [`LogStorage`] |
+//! | a new release of your program | [`Machine::VERSION`], [`Member::raise_version`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
 //! | disasters | [`Member::backup_all`], [`Start::Restore`], [`Start::Force`], [`Member::recover`] |
 //! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
@@ -125,7 +126,7 @@ pub use machine::{
 pub use member::{
     COMMAND_BYTES_MAX, ClusterView, GroupStatus, Member, MemberDetails, MemberRole, MemberStatus,
     MetricKind, MetricSample, PeerLag, Recovery, RecoveryError, ReplicaState, RequestId,
-    StateComparison, Subscription,
+    StateComparison, Subscription, Versions,
 };
 pub use replica::{PendingRead, Proposal, Replica, Start};
 pub use startup::{BackupInfo, RestoreOptions};

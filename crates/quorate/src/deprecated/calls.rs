@@ -28,8 +28,8 @@ impl<M: StateMachine> Member<M> {
     /// it must not be encoded anew from a `HashMap`.
     ///
     /// # Errors
-    /// Those of `propose`; [`Error::SessionExpired`]; [`Error::AnswerLost`]; [`Error::Invalid`] if
-    /// `request` was used for another command.
+    /// Those of `propose`; [`Error::SessionExpired`]; [`Error::AnswerLost`];
+    /// [`Error::AlreadyApplied`] if `request` was applied with other bytes.
     ///
     /// # Cancel safety
     /// Dropping the future is like a timeout: call it again with the same request and command.

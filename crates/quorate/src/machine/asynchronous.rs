@@ -32,6 +32,15 @@ pub trait AsyncMachine: Send + Sync + 'static {
     /// See [`Machine::BATCH_COMMANDS_MAX`].
     const BATCH_COMMANDS_MAX: usize = DEFAULT_BATCH_COMMANDS;
 
+    /// See [`Machine::VERSION`].
+    const VERSION: u32 = 0;
+
+    /// See [`Machine::version_of`].
+    #[allow(unused_variables, reason = "the manual shows the name")]
+    fn version_of(command: &Self::Command) -> u32 {
+        0
+    }
+
     /// See [`Machine::apply`].
     fn apply(
         &mut self,
@@ -115,6 +124,11 @@ impl<M: AsyncMachine> Machine for OnRuntime<M> {
 
     const BATCH_COMMANDS_MAX: usize = M::BATCH_COMMANDS_MAX;
     const NEEDS_EXECUTOR: bool = true;
+    const VERSION: u32 = M::VERSION;
+
+    fn version_of(command: &M::Command) -> u32 {
+        M::version_of(command)
+    }
 
     fn apply(&mut self, batch: Batch<M::Command>) -> Result<Vec<M::Answer>, BoxError> {
         run(&*self.block_on, async || self.machine.apply(batch).await)

@@ -16,12 +16,25 @@ pub struct LogPosition {
 pub struct Batch<C> {
     commands: Vec<(u64, C)>,
     position: LogPosition,
+    version: u32,
 }
 
 impl<C> Batch<C> {
     /// A batch for a unit test of a state machine.
     pub fn new(commands: Vec<(u64, C)>, position: LogPosition) -> Self {
-        Self { commands, position }
+        Self { commands, position, version: 0 }
+    }
+
+    /// The same batch in a group of this version, for a unit test.
+    #[must_use]
+    pub fn with_version(self, version: u32) -> Self {
+        Self { version, ..self }
+    }
+
+    /// The group's [version](crate::Member::version) at these commands. It is the same for a command
+    /// on every member and in every replay, so `apply` may depend on it. No batch spans a raise.
+    pub fn version(&self) -> u32 {
+        self.version
     }
 
     /// The position after the last command. A state on disk stores it with the batch's effects.

@@ -138,6 +138,25 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(())
     }
 
+    /// [`check_command`](Self::check_command), and then [`Machine::version_of`].
+    #[doc(hidden)]
+    fn checked_version(command: &[u8]) -> Result<u32, BoxError>
+    where
+        Self: Sized,
+    {
+        Self::check_command(command).map(|()| 0)
+    }
+
+    /// [`Machine::VERSION`].
+    #[doc(hidden)]
+    fn declared_version(&self) -> u32 {
+        0
+    }
+
+    /// Takes the group's version for the commands that follow.
+    #[doc(hidden)]
+    fn enter_version(&mut self, _version: u32) {}
+
     /// Called by a member to take a snapshot. Defaults to [`try_snapshot`](Self::try_snapshot).
     ///
     /// # Errors

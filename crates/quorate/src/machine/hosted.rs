@@ -14,12 +14,13 @@ use crate::Error;
 pub struct Hosted<M> {
     machine: M,
     owner: u64,
+    version: u32,
 }
 
 impl<M: Machine> Hosted<M> {
     /// Wraps `machine`.
     pub fn new(machine: M) -> Self {
-        Self { machine, owner: 0 }
+        Self { machine, owner: 0, version: 0 }
     }
 
     /// Returns the wrapped state machine.
@@ -63,12 +64,24 @@ impl<M: Machine> StateMachine for Hosted<M> {
         };
         let batch = batch.iter().map(decode).collect::<Result<_, _>>()?;
         let position = LogPosition { index, owner: self.owner };
-        answers.extend(self.machine.apply(Batch::new(batch, position))?);
+        answers.extend(self.machine.apply(Batch::new(batch, position).with_version(self.version))?);
         Ok(())
     }
 
     fn check_command(command: &[u8]) -> Result<(), BoxError> {
         <M::Codec as Codec<M::Command>>::decode(command).map(drop)
+    }
+
+    fn checked_version(command: &[u8]) -> Result<u32, BoxError> {
+        M::Codec::decode(command).map(|command| M::version_of(&command))
+    }
+
+    fn declared_version(&self) -> u32 {
+        M::VERSION
+    }
+
+    fn enter_version(&mut self, version: u32) {
+        self.version = version;
     }
 
     fn freeze_state(&self) -> Result<FrozenState, BoxError> {

@@ -97,6 +97,12 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// them, so lower it if commands are slow.
     const BATCH_COMMANDS_MAX: usize = DEFAULT_BATCH_COMMANDS;
 
+    /// The highest version of a group that this program can run; 0 by default. Increase it in a
+    /// release that adds a command or changes the effect of one, and keep the new behaviour off
+    /// until the group's version is [raised](crate::Member::raise_version). The
+    /// [guide](guide/deploys/index.html) shows how.
+    const VERSION: u32 = 0;
+
     /// See [`StateMachine::needs_executor`].
     #[doc(hidden)]
     const NEEDS_EXECUTOR: bool = false;
@@ -109,6 +115,14 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// An error or a panic ends this replica, and its next start applies the commands again. Return
     /// one if the disk failed. Answer a command that is merely invalid, since every member gets it.
     fn apply(&mut self, batch: Batch<Self::Command>) -> Result<Vec<Self::Answer>, BoxError>;
+
+    /// The first [`VERSION`](Self::VERSION) that understands `command`; 0 by default. While the
+    /// group's version is lower, a proposal fails with
+    /// [`Error::VersionNotRaised`](crate::Error::VersionNotRaised) and stays out of the log.
+    #[allow(unused_variables, reason = "the manual shows the name")]
+    fn version_of(command: &Self::Command) -> u32 {
+        0
+    }
 
     /// Freezes the state as it is now, without its position. Commands wait meanwhile, so this must
     /// be quick: clone an `Arc` or a persistent map, or begin a read transaction.

@@ -99,6 +99,12 @@ impl<M: StateMachine> Member<M> {
                 pending as u64,
             ),
             gauge("quorate_sessions", "Open sessions.", group.sessions.load(Relaxed) as u64),
+            gauge("quorate_group_version", "The group's version.", self.version().into()),
+            gauge(
+                "quorate_machine_version",
+                "The version of this member's state machine.",
+                group.versions.declared().unwrap_or(0).into(),
+            ),
             counter("quorate_leader_changes_total", "New leaders seen.", &counts.leader_changes),
             counter(
                 "quorate_proposals_failed_total",
@@ -154,6 +160,11 @@ impl<M: StateMachine> Member<M> {
                 "quorate_groups_fenced",
                 "Further groups whose replica here is not known to be current, and does not serve.",
                 replicas.iter().filter(|it| it.is_fenced()).count() as u64,
+            ),
+            (
+                "quorate_groups_not_raised",
+                "Groups here whose version is below that of their state machine.",
+                replicas.iter().filter(|it| it.is_open() && it.versions.can_rise()).count() as u64,
             ),
             (
                 "quorate_groups_open",

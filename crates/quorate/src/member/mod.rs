@@ -10,6 +10,7 @@ mod recovery;
 mod sessions;
 mod snapshots;
 mod status;
+mod versions;
 
 use std::{
     cell::Cell,
@@ -36,6 +37,7 @@ pub use self::{
     sessions::RequestId,
     snapshots::StateComparison,
     status::{ClusterView, MemberStatus, PeerLag, Subscription},
+    versions::Versions,
 };
 use crate::{
     Error, FatalError, StateMachine, command,
@@ -127,7 +129,10 @@ impl<M: StateMachine> Member<M> {
     /// Proposes a command outside of any session.
     pub(crate) async fn submit(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
-        Self::check(command.as_ref())?;
+        let version = Self::check(command.as_ref())?;
+        if version > self.version() {
+            Box::pin(self.require_version(version, None)).await?;
+        }
         self.until_proposable().await?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
@@ -150,12 +155,12 @@ impl<M: StateMachine> Member<M> {
         self.process().until_unfenced(&self.0.state.group).await
     }
 
-    /// Keeps a command out of the log if it would stop every member.
-    fn check(command: &[u8]) -> Result<(), Error> {
+    /// Keeps a command out of the log if it would stop every member. Returns the version that it needs.
+    fn check(command: &[u8]) -> Result<u32, Error> {
         if command.len() > COMMAND_BYTES_MAX {
             return Err(Error::TooLarge);
         }
-        M::check_command(command).map_err(|error| {
+        M::checked_version(command).map_err(|error| {
             tracing::debug!(%error, "a command is refused");
             Error::Invalid("the state machine cannot decode this command")
         })

@@ -90,7 +90,10 @@ impl<M: StateMachine> Member<M> {
         command: impl AsRef<[u8]>,
     ) -> Result<M::Answer, Error> {
         let SharedState { group, pending_once, .. } = &*self.0.state;
-        Self::check(command.as_ref())?;
+        let version = Self::check(command.as_ref())?;
+        if version > self.version() {
+            Box::pin(self.require_version(version, Some(request))).await?;
+        }
         self.until_proposable().await?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));

@@ -38,6 +38,11 @@ pub struct MemberStatus {
     pub snapshot: u64,
     /// The lag of each member except the leader, by number. Empty if the leader does not answer.
     pub peers: Vec<PeerLag>,
+    /// The group's [version](Member::version).
+    pub version: u32,
+    /// The [`VERSION`](crate::Machine::VERSION) of this member's state machine.
+    /// [`Member::versions`] has those of all members.
+    pub machine_version: u32,
 }
 
 /// A member's replication lag, as the leader sees it.
@@ -125,6 +130,8 @@ impl<M: StateMachine> Member<M> {
             applied: seen.applied.0,
             snapshot: group.store.applied().index.0,
             peers: self.nodes().into_iter().filter_map(lag).collect(),
+            version: self.version(),
+            machine_version: group.versions.declared().unwrap_or(0),
         })
     }
 

@@ -41,6 +41,8 @@ pub(crate) enum Question {
     Recovery(u64),
     /// The same for a removal, which is not recorded yet.
     Removal(u64),
+    /// Asks for the version of the replica's state machine.
+    Version,
 }
 
 impl Question {
@@ -53,6 +55,7 @@ impl Question {
             Self::Chosen(term) => (4, term),
             Self::Recovery(call) => (5, call),
             Self::Removal(call) => (6, call),
+            Self::Version => (12, 0),
         };
         Encoder::collect(|to| to.u8(kind).u64(group.0).u64(argument)).into()
     }
@@ -224,6 +227,10 @@ impl Process {
             }
             Some((3, group, _)) => self.tell_standing(&group, reply),
             Some((4, group, term)) => group.chosen.store(term, SeqCst),
+            Some((12, group, _)) => {
+                let encode = |version: u32| Encoder::collect(|to| to.u64(version.into()));
+                reply(group.versions.declared().map(encode).unwrap_or_default());
+            }
             _ => reply(Vec::new()),
         }
     }

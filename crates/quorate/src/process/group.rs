@@ -28,7 +28,7 @@ use crate::{
     Error, StateMachine,
     command::{Command, RESTORES_VERSION},
     log::LogReader,
-    replicated::{Hashes, Records, SharedState, replica_id},
+    replicated::{Hashes, Records, ReplicaVersions, SharedState, replica_id},
     snapshot::{SnapshotStore, Stamp},
     startup,
 };
@@ -78,6 +78,7 @@ pub(crate) struct Group {
     /// At most the timeout of the shortest of them, in ticks.
     pub(crate) shortest_session: AtomicU64,
     pub(crate) hashes: Hashes,
+    pub(crate) versions: ReplicaVersions,
     pub(crate) watchdog: Watchdog,
     /// The last index of its log when the member started.
     pub(crate) log_end: AtomicU64,
@@ -150,6 +151,7 @@ impl Group {
             sessions: AtomicUsize::new(0),
             shortest_session: AtomicU64::new(u64::MAX),
             hashes: Hashes::default(),
+            versions: ReplicaVersions::default(),
             watchdog: Watchdog::default(),
             log_end: AtomicU64::new(0),
             began_as_member: AtomicBool::new(false),

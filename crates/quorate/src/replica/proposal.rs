@@ -42,12 +42,12 @@ impl<M: Machine, T> Proposal<M, T> {
     /// [`open_session`](crate::Member::open_session), or the [next](RequestId::next) after one.
     ///
     /// After a timeout or a crash, propose the same command with the same `request`, at any member:
-    /// if it was applied, the first answer is returned. It must encode to the same bytes each time,
-    /// so it must hold no `HashMap`.
+    /// if it was applied, the first answer is returned. For that it must encode to the same bytes
+    /// each time, so it should hold no `HashMap`.
     ///
     /// # Errors
     /// The proposal can then also fail with [`Error::SessionExpired`], [`Error::AnswerLost`], or
-    /// [`Error::Invalid`] if `request` was used for another command.
+    /// [`Error::AlreadyApplied`] if `request` was applied with other bytes.
     pub fn session(self, request: RequestId) -> Self {
         Self { request: Some(request), ..self }
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use quorate_raft::GroupId;
 
-use super::{Answers, Records, sessions::Admitted, shared::Position};
+use super::{Answers, Records, sessions::Admitted, shared::Position, versions};
 use crate::{
     AnswerCodec, Error, StateMachine, command::Command, fatal::MachineCall, process::Group,
 };
@@ -107,6 +107,14 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                 }
                 Ok(index)
             }
+            Command::Raise(version) => {
+                versions::check(self.machine, self.id, version)?;
+                sessions.version = sessions.version.max(version);
+                if let Some(group) = self.group {
+                    group.versions.publish(version);
+                }
+                Ok(index)
+            }
             Command::Hash => {
                 self.hash(index);
                 Ok(index)
@@ -146,6 +154,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
             [(index, _), ..] => ("apply the batch from", *index),
         };
         MachineCall { action, group: self.id, index }.run(|| {
+            self.machine.enter_version(self.position.sessions.version);
             self.machine.try_apply_batch(commands, answers)?;
             let found = answers.len();
             let wanted = commands.len();

@@ -22,6 +22,9 @@ const RESTORES_VERSION: u8 = 6;
 /// As version 4, for a tail with ticks. Release 0.4.0 would fail in the middle of such a tail. With
 /// this version it asks for a later release instead.
 const TICKING_TAIL_VERSION: u8 = 7;
+/// The group's version, and then version 6, 5 or one of the first three. Written only after a raise,
+/// which needs command version 7.
+const RAISED_VERSION: u8 = 8;
 
 /// Puts `tail` before an encoded state.
 pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
@@ -50,6 +53,9 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
     let has_witness = members.iter().any(|record| record.node.is_witness());
     Encoder::collect(|to| {
+        if sessions.version > 0 {
+            to.u8(RAISED_VERSION).u64(sessions.version.into());
+        }
         if !records.holds.is_empty() || !records.origins.is_empty() {
             records.encode_restores(to.u8(RESTORES_VERSION));
         }
@@ -75,6 +81,15 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
+    let Some(fields) = bytes.strip_prefix(&[RAISED_VERSION]) else { return decode_restores(bytes) };
+    let (version, rest) = Decoder::whole(fields, |from| Some((from.version()?, from.rest())))
+        .context("the snapshot's version of its group is malformed")?;
+    let (records, mut sessions) = decode_restores(rest)?;
+    sessions.version = version;
+    Ok((records, sessions))
+}
+
+fn decode_restores(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     let Some(fields) = bytes.strip_prefix(&[RESTORES_VERSION]) else {
         return decode_lineages(bytes);
     };

@@ -8,6 +8,7 @@ use super::{
     applying::{Applying, Batch},
     library_state,
     shared::Position,
+    versions,
 };
 use crate::{
     FatalKind, StateMachine,
@@ -19,6 +20,16 @@ use crate::{
 
 /// Gives `machine` the state in `file`, as that of `index`.
 pub(crate) fn restore_state<M: StateMachine>(
+    machine: &mut M,
+    group: GroupId,
+    file: &SnapshotFile,
+    index: u64,
+) -> anyhow::Result<()> {
+    versions::check_file(machine, group, file)?;
+    read_state(machine, group, file, index)
+}
+
+fn read_state<M: StateMachine>(
     machine: &mut M,
     group: GroupId,
     file: &SnapshotFile,
@@ -54,6 +65,7 @@ pub(super) fn load<M: StateMachine>(
     group: GroupId,
     file: &SnapshotFile,
 ) -> anyhow::Result<(Records, Position)> {
+    versions::check_file(machine, group, file)?;
     let Head { applied, given, library, .. } = &file.head;
     let (tail, library) = library_state::split_tail(library)?;
     let (records, sessions) = library_state::decode(library)?;
@@ -61,7 +73,7 @@ pub(super) fn load<M: StateMachine>(
     if file.has_state {
         position.given = tail.as_ref().map_or(applied.index.0, |it| it.state_index);
         position.on_disk = tail.as_ref().map_or(0, |it| it.state_index);
-        restore_state(machine, group, file, position.given)?;
+        read_state(machine, group, file, position.given)?;
     } else if let Some(tail) = &tail {
         // The tail has all commands. A state on disk has some if an earlier attempt was cut off.
         position.on_disk = machine.applied_on_disk().unwrap_or(0);

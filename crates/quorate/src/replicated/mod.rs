@@ -16,6 +16,7 @@ mod restores;
 mod sessions;
 mod shared;
 mod tail;
+mod versions;
 
 use std::{
     cell::Cell,
@@ -48,6 +49,7 @@ pub(crate) use self::{
     restores::{OVERTAKEN, Origin, RestoreChange},
     shared::SharedState,
     tail::StoredCopy,
+    versions::ReplicaVersions,
 };
 use crate::{
     Error, FrozenState, StateMachine,
@@ -125,6 +127,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn recover(process: &Process, group: Arc<Group>, mut machine: M) -> anyhow::Result<Self> {
+        group.versions.declare(machine.declared_version());
         group.store.check()?;
         let provenance = Provenance::of(process, &group);
         let on_disk = machine.applied_on_disk();

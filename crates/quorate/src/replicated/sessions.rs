@@ -21,6 +21,9 @@ const SESSION_ANSWER_BYTES_MAX: usize = 8 << 20;
 /// The sessions of one group.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sessions {
+    /// The group's version. It travels with the sessions: through snapshots, tails and restores,
+    /// and never to a witness. [`super::library_state`] encodes it.
+    pub(super) version: u32,
     ticks: u64,
     open: BTreeMap<u64, Session>,
     /// The id of each session, by the index of its last use.
@@ -114,9 +117,7 @@ impl Sessions {
             return Err(Error::Unknown("a later request of its session was applied"));
         }
         if sequence == before.sequence && sum != before.sum {
-            return Err(Error::Invalid(
-                "this request id was used for another command: take the next one",
-            ));
+            return Err(Error::AlreadyApplied);
         }
         self.by_use.remove(&before.used_index);
         let answer = self.take_answer(before.used_index);
@@ -129,6 +130,11 @@ impl Sessions {
         }
         self.keep(index, answer.ok_or(Error::AnswerLost)?);
         self.answers.get(&index).map(|answer| Admitted::Repeated(answer)).ok_or(Error::AnswerLost)
+    }
+
+    /// Whether the session of `request` has applied it or a later one.
+    pub(crate) fn has_reached(&self, request: RequestId) -> bool {
+        self.open.get(&request.session).is_some_and(|it| it.sequence >= request.sequence)
     }
 
     /// Caches the answer to the request at `index`, evicting the oldest answers if necessary.

@@ -16,7 +16,7 @@ use quorate_raft::{EntryId, Index};
 
 use super::{library_state, loading, readers::Readers, sessions::Sessions};
 use crate::{
-    AnswerCodec, Error, FatalError, FrozenState, StateMachine,
+    AnswerCodec, Error, FatalError, FrozenState, RequestId, StateMachine,
     fatal::MachineCall,
     machine::discard,
     member::Changing,
@@ -101,6 +101,12 @@ impl<M: StateMachine> SharedState<M> {
         self.refusal.get().copied().or(further).unwrap_or(Error::Stopped)
     }
 
+    /// Whether the session of `request` has applied it or a later one. The caller holds a lock of
+    /// `machine`.
+    pub(crate) fn has_reached(&self, request: RequestId) -> bool {
+        self.position.lock().sessions.has_reached(request)
+    }
+
     /// Freezes the whole state, for a snapshot or a backup.
     pub(crate) fn freeze(&self) -> anyhow::Result<(Head, FrozenState)> {
         self.freeze_within(Index(0)).map(|(head, state, _)| (head, state))
@@ -152,6 +158,7 @@ impl<M: StateMachine> SharedState<M> {
         let (records, position) = loading::load(&mut *machine, self.group.replica.group, file)?;
         self.group.sessions.store(position.sessions.len(), Relaxed);
         self.group.shortest_session.store(position.sessions.shortest(), Relaxed);
+        self.group.versions.publish(position.sessions.version);
         self.group.records.store(Arc::new(records));
         *self.position.lock() = position;
         self.is_incomplete.store(false, Relaxed);

@@ -147,6 +147,7 @@ impl StoredCopy {
                 | Command::Once(..)
                 | Command::OpenSession { .. }
                 | Command::CloseSession(_)
+                | Command::Raise(_)
                 | Command::Tick
                 | Command::Ticks { .. } => tail.commands.push((index, command)),
             }
@@ -193,16 +194,24 @@ mod tests {
         threads,
     };
 
-    /// Lists each command with its index, and answers with the list's length.
+    /// Lists each command with its index and version, and answers with the list's length.
     #[derive(Default)]
-    struct Transcript(String);
+    struct Transcript(String, u32);
 
     impl StateMachine for Transcript {
         type Answer = String;
 
         fn apply(&mut self, index: u64, command: &[u8]) -> String {
-            write!(self.0, "{index}={command:?} ").unwrap();
+            write!(self.0, "{index}={command:?}@{} ", self.1).unwrap();
             self.0.len().to_string()
+        }
+
+        fn declared_version(&self) -> u32 {
+            u32::MAX
+        }
+
+        fn enter_version(&mut self, version: u32) {
+            self.1 = version;
         }
 
         fn snapshot(&self) -> Vec<u8> {
@@ -227,7 +236,7 @@ mod tests {
         let group = random.below(8);
         let members = [random.between(1, 2)].into();
         let change = |change| Command::Change(process.seed(), change);
-        match random.below(16) {
+        match random.below(17) {
             0 => Command::Plain(b"plain"),
             1..=5 => {
                 let request = RequestId { session, sequence: random.between(1, 4) };
@@ -244,6 +253,7 @@ mod tests {
             12 => change(Change::CreateGroup(group, members)),
             13 => change(Change::CreateCounted(group, members)),
             14 => change(Change::PlaceGroup(group, members)),
+            15 => Command::Raise(random.below(100).try_into().unwrap()),
             _ => change(Change::RemoveGroup(group)),
         }
     }

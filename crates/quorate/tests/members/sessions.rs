@@ -21,7 +21,8 @@ async fn a_retry_gets_the_first_answer_from_another_leader_and_from_a_snapshot()
     third.try_transfer_leader(3).await.unwrap();
     let first: RequestId = first.to_string().parse().unwrap();
     assert_eq!(third.propose(&0).session(first).await, Ok(1));
-    assert!(matches!(third.propose(&77).session(first).await, Err(Error::Invalid(_))));
+    assert_eq!(third.propose(&77).session(first).await, Err(Error::AlreadyApplied));
+    assert!(!Error::AlreadyApplied.has_no_effect());
     assert_eq!(third.propose(&10).session(first.next()).await, Ok(11));
     assert!(matches!(third.propose(&0).session(first).await, Err(Error::Unknown(_))));
     drop((members, third));
