@@ -35,7 +35,8 @@ use crate::progress::{HEARTBEAT_HISTORY, Progress, ProgressState};
 use crate::quorum::Tally;
 use crate::transfer::Transfer;
 use crate::{
-    EntryId, Index, Message, Mono, NodeId, Notice, Origin, Reject, Role, Term, Verdict, injected,
+    Config, EntryId, Index, Message, Mono, NodeId, Notice, Origin, Reject, Role, Term, Verdict,
+    injected,
 };
 
 /// A member's role, with the state specific to it.
@@ -480,6 +481,26 @@ impl Core {
         }
         self.count_vote(from, granted, ctx);
         Verdict::Ok
+    }
+
+    /// Restarts the period of check-quorum at the first heartbeat that no quorum has answered. Else
+    /// the replies from before a silence would carry the leader through one more check.
+    pub(crate) fn notice_silence(&mut self, now: Mono) {
+        let Config { id, election_timeout_ns, heartbeat_interval_ns, .. } = self.config;
+        let State::Leader(lead) = &mut self.state else { return };
+        let is_quorum = |counts: fn(&Progress) -> bool| {
+            self.quorum.is_met(|node| node == id || lead.peer(node).is_some_and(counts))
+        };
+        if lead.heartbeat_due <= now
+            && !is_quorum(|peer| peer.has_replied)
+            && is_quorum(|peer| peer.recent_active)
+        {
+            // The silence has lasted for a heartbeat interval already.
+            lead.quorum_due = now.after(election_timeout_ns.saturating_sub(heartbeat_interval_ns));
+            for peer in &mut lead.peers {
+                peer.recent_active = false;
+            }
+        }
     }
 
     /// Check-quorum, run once per election timeout (thesis 6.2). Returns whether no quorum was

@@ -120,8 +120,11 @@ impl Core {
             self.hand_over(ctx);
             return self.become_follower(self.term, None, ctx);
         }
+        self.notice_silence(ctx.now);
         if self.is_quorum_lost(ctx.now) {
             ctx.notice(Notice::QuorumLost { term: self.term });
+            // Followers that still hear this leader would wait another election timeout.
+            self.hand_over(ctx);
             return self.become_follower(self.term, None, ctx);
         }
         self.expire_transfer(ctx.now);

@@ -242,6 +242,31 @@ fn a_joint_configuration_loses_its_quorum_by_one_half() {
     panic!("it leads on without the outgoing half");
 }
 
+/// The followers may still hear a leader that hears none of them.
+#[test]
+fn a_deaf_leader_hands_over_one_election_timeout_after_the_last_reply() {
+    let Config { election_timeout_ns, heartbeat_interval_ns, .. } = Config::default();
+    // The silence begins at every phase of the periodic check.
+    for answered in 1..=12 {
+        let mut solo = Solo::new(3, 0, &[]);
+        solo.lead();
+        for _ in 0..answered {
+            solo.wake();
+            solo.hear(2, Message::HeartbeatReply { term: Term(1), round: 0 });
+        }
+        let heard_at = solo.now;
+        for _ in 0..30 {
+            if solo.core.view().role == Role::Leader {
+                solo.wake();
+            }
+        }
+        let bounds = election_timeout_ns..=election_timeout_ns + heartbeat_interval_ns;
+        assert!(bounds.contains(&solo.now.since(heard_at)), "{answered}: {:?}", solo.now);
+        let sent: Vec<_> = solo.out.send.iter().map(|send| &send.message).collect();
+        assert_eq!(sent, [&Message::TimeoutNow { term: Term(1) }]);
+    }
+}
+
 /// One frame must not exhaust the terms: any message raises the term by a bounded amount, and the
 /// notice names its sender.
 #[test]

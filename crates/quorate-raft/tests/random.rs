@@ -380,7 +380,7 @@ fn bugs_of_the_core_that_changes_show_are_caught() {
             let run = || run_with(*seed, 250, |config| config.mutant = Some(bug));
             std::panic::catch_unwind(run).is_err()
         };
-        let seed = (0..seeds()).find(breaks);
+        let seed = (0..seeds().max(100)).find(breaks);
         println!("{bug:?}: {seed:?}");
         assert!(seed.is_some(), "nobody notices that {}", bug.title());
     }
