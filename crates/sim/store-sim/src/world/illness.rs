@@ -55,7 +55,7 @@ impl Illness {
 
     /// Whether stores protect themselves against it only above their first feature level.
     pub(super) fn needs_level(self) -> bool {
-        matches!(self, Self::FullDisk | Self::PutBack | Self::ThinLink)
+        matches!(self, Self::FullDisk | Self::PutBack | Self::ThinLink | Self::OneWayLink)
     }
 
     pub(super) fn hangs(self, kind: JobKind) -> bool {

@@ -8,7 +8,7 @@ use quorate_duties::DiskLevel;
 use quorate_tikv_region::{StoreId, codec};
 use quorate_tikv_store::StoreEvent;
 
-use super::{Event, Illness, World, directory::VolumeCopy};
+use super::{Event, Illness, World, directory::VolumeCopy, host::Host};
 use crate::{Breach, StoreCheck, StoreCluster, plan::MS};
 
 /// The time in which every key must be read and written once: fifteen election timeouts.
@@ -24,10 +24,17 @@ const TEND_GAP_NS: u64 = 50 * MS;
 /// The time after which all stores must know of a full disk.
 const NOTICED_NS: u64 = 4 * TEND_GAP_NS;
 
+impl Host {
+    /// A flipped bit can hide behind the cache, and come to light at any time.
+    fn is_healthy(&self) -> bool {
+        self.illness.is_none() && !self.is_flipped
+    }
+}
+
 impl StoreCluster {
     /// Whether the stores without a lasting fault are a majority of `voters`.
     pub(super) fn has_healthy_quorum(&self, voters: &BTreeSet<StoreId>) -> bool {
-        let is_healthy = |it: &&StoreId| self.hosts.get(it).is_some_and(|it| it.illness.is_none());
+        let is_healthy = |it: &&StoreId| self.hosts.get(it).is_some_and(Host::is_healthy);
         2 * voters.iter().filter(is_healthy).count() > voters.len()
     }
 }
@@ -69,17 +76,19 @@ impl World<'_> {
         let mut kinds = self.plan.illnesses.clone();
         kinds.retain(|(kind, _)| has_level || !kind.needs_level());
         let mut stores = self.cluster.stores();
-        let mut ill = BTreeSet::new();
+        let unhealthy = self.cluster.hosts.iter().filter(|(_, host)| !host.is_healthy());
+        let mut ill: BTreeSet<_> = unhealthy.map(|(store, _)| *store).collect();
         while !stores.is_empty() {
             let store = stores.swap_remove(self.cluster.rng.index(stores.len()));
-            ill.insert(store);
+            let was_healthy = ill.insert(store);
             let is_spare = voters.iter().all(|it| 2 * it.intersection(&ill).count() < it.len());
             match self.cluster.rng.weighted(&kinds).filter(|_| is_spare) {
                 Some(illness) => {
                     self.cluster.coverage.add("ill_stores", 1);
                     self.fall_ill(store, illness);
                 }
-                None => drop(ill.remove(&store)),
+                None if was_healthy => drop(ill.remove(&store)),
+                None => {}
             }
         }
     }

@@ -68,7 +68,8 @@ pub struct StoreConfig {
     pub split_bytes: u64,
     /// So does a region with more keys in its tables.
     pub split_keys: u64,
-    /// The most snapshots that are sent at a time, and the most that are received.
+    /// The most snapshots that are sent at a time, and the most that are received. Those that wait
+    /// for a slow store count only against that store.
     pub transfers_max: usize,
     /// The size of a snapshot's chunks.
     pub chunk_bytes: usize,

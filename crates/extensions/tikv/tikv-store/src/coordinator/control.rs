@@ -151,9 +151,7 @@ impl RegionStore {
         let RegionOrder::Absorb(source) = order else { return Ok(AdminCommand::Checksum) };
         let absent = RegionError::Invalid("only regions on the same stores can merge");
         let source = self.replicas.get(*source).ok_or(Obstacle::Passing(absent))?;
-        // A merge that a store can't confirm would freeze the source for nothing.
-        let is_ready = replica.descriptor.replicas().all(|other| self.is_current(replica, other));
-        if source.merge != MergeState::Idle || !is_ready {
+        if source.merge != MergeState::Idle || !self.may_merge(replica, source) {
             return Err(Obstacle::Passing(RegionError::Changing));
         }
         Ok(AdminCommand::BeginMerge { epoch, source: RegionDescriptor::clone(&source.descriptor) })

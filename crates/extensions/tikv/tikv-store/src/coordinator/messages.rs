@@ -126,7 +126,7 @@ impl RegionStore {
     }
 
     /// Queues a message of the node. Proposals are never forwarded, so it has only these two kinds.
-    pub(super) fn post(&mut self, to: NodeId, message: PeerMessage) {
+    pub(crate) fn post(&mut self, to: NodeId, message: PeerMessage) {
         let to = ReplicaId::from(to);
         if let PeerMessage::Raft { group, message } = message {
             if let Some(replica) = self.replicas.get(group.into()) {

@@ -90,6 +90,11 @@ impl Requests {
         self.to_retry.extend(self.held.keys());
     }
 
+    /// The regions of the proposals that have no outcome yet, with repeats.
+    pub(crate) fn proposing_regions(&self) -> impl Iterator<Item = RegionId> {
+        self.proposed.keys().map(|(region, _)| *region)
+    }
+
     pub(crate) fn has_reads_up_to(&self, region: RegionId, batch: u64) -> bool {
         self.reads.range((region, 0)..=(region, batch)).next().is_some()
     }

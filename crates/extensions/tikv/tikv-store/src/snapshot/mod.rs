@@ -12,6 +12,10 @@
 //!
 //! The sender repeats its last message until it is answered, but not while that is still on the
 //! link. A transfer does not survive a restart.
+//!
+//! A transfer is *slow* while it has waited for the other store for an election timeout. It then
+//! holds its slot, and its range, only against further transfers with that store. So an ill store
+//! delays no repair among the others.
 
 mod install;
 mod pace;

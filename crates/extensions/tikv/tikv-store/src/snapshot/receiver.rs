@@ -23,6 +23,8 @@ pub(super) struct Incoming {
     /// The engine commit that installed it. The sender is answered once that is durable.
     installed_at: Option<u64>,
     pub(super) deadline: Mono,
+    /// From when on the transfer is slow, unless the next chunk has come.
+    slow_from: Mono,
 }
 
 /// The files after a chunk.
@@ -52,21 +54,25 @@ impl RegionStore {
         self.transfers.incoming.retain(|(sender, number), earlier| {
             *sender != from || *number > transfer || earlier.offer.state.descriptor.id != region.id
         });
-        let is_reserved = self.transfers.incoming.values().any(|other| {
+        let is_slow = |it: &Incoming| it.writer.is_some() && it.slow_from <= self.now;
+        let rivals = self.transfers.incoming.iter();
+        let rivals = rivals.filter(|((sender, _), other)| *sender == from || !is_slow(other));
+        let is_reserved = rivals.clone().any(|(_, other)| {
             let other = &other.offer.state.descriptor;
             other.id == region.id || other.overlaps(region)
         });
         rare!("snapshot overlaps one in transfer", is_reserved);
-        let has_room = !is_reserved && self.transfers.incoming.len() < self.config.transfers_max;
+        let has_room = !is_reserved && rivals.count() < self.config.transfers_max;
         let has_room = has_room && self.has_room_for_snapshot(region.id) && !self.engine.is_full();
         let reply = match self.admit_snapshot(&offer)? {
             Admission::Unneeded => SnapshotReply::Done,
             Admission::Replacing(_) if has_room => {
                 let writer = Some(self.engine.lsm.ingest_writer());
                 let deadline = self.now.after(nanos(self.config.transfer_timeout));
+                let slow_from = self.now.after(nanos(self.config.election_timeout));
                 self.transfers.incoming.insert(
                     (from, transfer),
-                    Incoming { offer, writer, next: 1, installed_at: None, deadline },
+                    Incoming { offer, writer, next: 1, installed_at: None, deadline, slow_from },
                 );
                 SnapshotReply::Next(1)
             }
@@ -124,6 +130,7 @@ impl RegionStore {
         let reply = match written {
             Ok(Written::Partly(writer)) => {
                 (incoming.writer, incoming.next) = (Some(*writer), incoming.next + 1);
+                incoming.slow_from = self.now.after(nanos(self.config.election_timeout));
                 let next = incoming.next;
                 self.transfers.incoming.insert((from, transfer), incoming);
                 SnapshotReply::Next(next)

@@ -29,11 +29,17 @@ pub(super) struct Outgoing {
     sent: (u64, StoreMessage),
     resend_at: Mono,
     deadline: Mono,
+    /// From when on the transfer is slow, unless the receiver has answered.
+    slow_from: Mono,
     /// When the last chunk left, and when it was last seen on the link; `None` once it has arrived.
     transit: Option<(Mono, Mono)>,
 }
 
 impl Outgoing {
+    fn is_slow(&self, now: Mono) -> bool {
+        self.reader.is_some() && self.slow_from <= now
+    }
+
     /// Stops the timers while the last chunk is on the link, or a chunk could be too large for a
     /// thin one.
     fn wait_for_link(&mut self, network: &dyn StoreNetwork, now: Mono) {
@@ -82,14 +88,22 @@ impl RegionStore {
         self.begin_transfers();
     }
 
+    /// Whether a transfer may begin to `store`, or to a store that has none yet.
+    fn has_slot_for(&self, store: Option<StoreId>) -> bool {
+        let counts = |it: &&Outgoing| Some(it.to.store()) == store || !it.is_slow(self.now);
+        self.transfers.outgoing.values().filter(counts).count() < self.config.transfers_max
+    }
+
     /// Begins the transfers that have waited longest, as far as there is room.
     fn begin_transfers(&mut self) {
-        while self.transfers.outgoing.len() < self.config.transfers_max {
+        while self.has_slot_for(None) {
             let is_running = |(region, to): (RegionId, ReplicaId)| {
                 self.transfers.outgoing.values().any(|it| (it.region, it.to) == (region, to))
             };
             let mut due = self.transfers.queue.iter().take_while(|(at, _)| *at <= self.now);
-            let Some(&(_, (region, to))) = due.find(|(_, key)| !is_running(*key)) else { return };
+            let next =
+                due.find(|(_, key)| self.has_slot_for(Some(key.1.store())) && !is_running(*key));
+            let Some(&(_, (region, to))) = next else { return };
             let is_left_behind = self.leaves_behind(region, to.store());
             if !self.should_send(region, to)
                 || self.down.contains(&to.store())
@@ -135,6 +149,7 @@ impl RegionStore {
             // An offer needs no disk: a store that does not answer it must not hold a slot for
             // long.
             deadline: self.now.after(2 * nanos(self.config.election_timeout)),
+            slow_from: self.now.after(nanos(self.config.election_timeout)),
             transit: None,
         };
         self.transfers.outgoing.insert(transfer, outgoing);
@@ -188,7 +203,9 @@ impl RegionStore {
         }
         (outgoing.reader, outgoing.sent) = (Some(reader), (number, message));
         outgoing.transit = delay.is_none().then_some((self.now, self.now));
-        outgoing.resend_at = delay.unwrap_or(self.now.after(nanos(self.config.election_timeout)));
+        let timeout_ns = nanos(self.config.election_timeout);
+        outgoing.resend_at = delay.unwrap_or(self.now.after(timeout_ns));
+        outgoing.slow_from = delay.unwrap_or(self.now).after(timeout_ns);
     }
 
     /// Stops trying. The core, if it waits for this snapshot, probes the replica again.

@@ -69,7 +69,7 @@ impl Congestion {
         self.links.get(&store).is_some_and(|link| link.late_sweeps > 0)
     }
 
-    fn is_prompt(&self, store: StoreId) -> bool {
+    pub(super) fn is_prompt(&self, store: StoreId) -> bool {
         self.links.get(&store).is_some_and(|link| self.pinged - link.answered < PROMPT_PINGS)
     }
 }
@@ -80,6 +80,7 @@ impl RegionStore {
         if self.inbox.feature_level() < PING_FEATURE_LEVEL
             || self.config.has(StoreBug::CongestedLeaderStays)
         {
+            self.upkeep.congestion.links.clear();
             return;
         }
         let Congestion { pinged, links, ignored } = &mut self.upkeep.congestion;

@@ -1,7 +1,8 @@
 //! Driving a merge. `quorate_tikv_region`'s `admin` module describes the protocol.
 //!
 //! The target's leader repeats its request to every store until the merge ends. It keeps nothing
-//! that the next leader can't gather again.
+//! that the next leader can't gather again. Each replica of the target times the merge, so that
+//! changes of its leader do not keep the source frozen.
 
 use std::collections::BTreeSet;
 
@@ -19,23 +20,27 @@ use crate::{
     wire::StoreMessage,
 };
 
-/// An undecided merge, at its target's leader.
+/// For so many merge timeouts after a merge has waited for a store in vain, none begins with it.
+const UNCONFIRMING_TIMEOUTS: u64 = 10;
+
+/// An undecided merge, at a replica of its target.
 #[derive(Debug)]
 pub(super) struct Merge {
     attempt: MergeAttempt,
     /// The stores that hold the frozen source.
     confirmed: BTreeSet<StoreId>,
     deadline: Mono,
-    responder: Option<OrderResponder>,
+    pub(super) responder: Option<OrderResponder>,
 }
 
 impl RegionStore {
-    /// The target has applied `BeginMerge`, or has a new leader.
+    /// The target has applied `BeginMerge`, or has found it on record.
     pub(crate) fn merge_begun(&mut self, target: RegionId, responder: Option<OrderResponder>) {
-        if let Some(replica) = self.replicas.get(target).filter(|replica| replica.leads())
+        if let Some(replica) = self.replicas.get(target)
             && let MergeState::Absorbing(intent) = &replica.merge
         {
             let deadline = self.now.after(nanos(self.config.merge_timeout));
+            let responder = responder.filter(|_| replica.leads());
             let merge =
                 Merge { attempt: intent.attempt, confirmed: BTreeSet::new(), deadline, responder };
             self.upkeep.merges.insert(target, merge);
@@ -55,8 +60,16 @@ impl RegionStore {
     }
 
     pub(super) fn tick_merges(&mut self) -> Result<(), StoreError> {
+        // A snapshot or a removal may have ended a merge here.
+        self.upkeep.merges.retain(|target, merge| {
+            let state = self.replicas.get(*target).map(|it| &it.merge);
+            matches!(state, Some(MergeState::Absorbing(it)) if it.attempt == merge.attempt)
+        });
         for region in self.replicas.merging.clone() {
             self.wake(region, false)?;
+            if !self.upkeep.merges.contains_key(&region) {
+                self.merge_begun(region, None);
+            }
             let Some(replica) = self.replicas.get(region) else { continue };
             if let Some(why) = replica.removal {
                 self.remove(region, why)?;
@@ -68,29 +81,54 @@ impl RegionStore {
                     let intent = MergeIntent::clone(intent);
                     self.outbox.push(store, StoreMessage::MergeRequest { intent, is_aborted });
                 }
-                if !is_aborted && !self.upkeep.merges.contains_key(&region) {
-                    rare!("new leader resumes a merge");
-                    self.merge_begun(region, None);
-                }
+                rare!(
+                    "new leader resumes a merge",
+                    self.upkeep.merges.get(&region).is_some_and(|it| it.responder.is_none())
+                );
                 self.decide_merge(region);
             }
         }
         Ok(())
     }
 
-    /// Commits once every store has confirmed, and aborts when one is down or late.
+    /// Whether every store can be expected to confirm a merge. If one can't, the source would be
+    /// frozen for nothing.
+    pub(crate) fn may_merge(&self, target: &RegionReplica, source: &RegionReplica) -> bool {
+        let is_barred = |store: StoreId| {
+            self.upkeep.unconfirming.get(&store).is_some_and(|until| self.now < *until)
+        };
+        let mut members = target.descriptor.replicas();
+        members.all(|it| self.is_current(target, it) && !is_barred(it.store()))
+            && !self.has_damaged_member(target)
+            && !self.has_damaged_member(source)
+    }
+
+    fn has_damaged_member(&self, replica: &RegionReplica) -> bool {
+        replica.descriptor.replicas().any(|member| self.is_known_damaged(replica, member))
+    }
+
+    /// Commits once every store has confirmed, and aborts when one is down, damaged or late.
     fn decide_merge(&mut self, target: RegionId) {
         let (Some(merge), Some(replica)) =
             (self.upkeep.merges.get(&target), self.replicas.get(target))
         else {
             return;
         };
+        let MergeState::Absorbing(intent) = &replica.merge else { return };
         let stores = replica.descriptor.voter_stores();
+        let is_damaged = self.has_damaged_member(replica)
+            || self.replicas.get(intent.source.id).is_some_and(|it| self.has_damaged_member(it));
         let command = if !self.is_settled(replica) {
             return;
         } else if stores.is_subset(&merge.confirmed) {
             AdminCommand::CommitMerge(merge.attempt)
-        } else if merge.deadline <= self.now || !stores.is_disjoint(&self.down) {
+        } else if !stores.is_disjoint(&self.down) || is_damaged {
+            AdminCommand::AbortMerge(merge.attempt)
+        } else if merge.deadline <= self.now {
+            // Without any confirmation the source has not frozen, which is no store's fault.
+            let late = stores.difference(&merge.confirmed).filter(|_| !merge.confirmed.is_empty());
+            let until = self.now.after(UNCONFIRMING_TIMEOUTS * nanos(self.config.merge_timeout));
+            self.upkeep.unconfirming.extend(late.map(|store| (*store, until)));
             AdminCommand::AbortMerge(merge.attempt)
         } else {
             return;

@@ -15,13 +15,14 @@ mod moves;
 mod patches;
 mod room;
 mod sizes;
+mod slow_commits;
 mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_engine::Engine;
 use quorate_raft::Mono;
-use quorate_tikv_region::{RegionId, ReplicaId};
+use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use self::{checksums::Checksums, logs::UncutLogs, merges::Merge, moves::Move};
 pub use self::{patches::RECOVERY_FEATURE_LEVEL, room::DISK_NOTICE_FEATURE_LEVEL};
@@ -36,8 +37,10 @@ const TICKS_PER_HEARTBEAT: u64 = 4;
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     pub(crate) logs: UncutLogs,
-    /// The merges that this store drives, by target.
+    /// The undecided merges, by target.
     merges: BTreeMap<RegionId, Merge>,
+    /// The stores for which a merge has waited in vain, and until when they take part in none.
+    unconfirming: BTreeMap<StoreId, Mono>,
     moves: BTreeMap<RegionId, Move>,
     unmeasured: BTreeSet<RegionId>,
     damaged: BTreeSet<RegionId>,
@@ -48,6 +51,7 @@ pub(crate) struct Upkeep {
     reclaims: space::ReclaimPace,
     full: room::FullStores,
     log_watch: hung_log::LogWatch,
+    commit_watch: slow_commits::CommitWatch,
     pub(crate) congestion: congestion::Congestion,
     next_tick: Mono,
     next_sweep: Mono,
@@ -63,7 +67,9 @@ impl Upkeep {
             full: room::FullStores::default(),
             congestion: congestion::Congestion::default(),
             log_watch: hung_log::LogWatch::default(),
+            commit_watch: slow_commits::CommitWatch::default(),
             merges: BTreeMap::new(),
+            unconfirming: BTreeMap::new(),
             moves: BTreeMap::new(),
             unmeasured: BTreeSet::new(),
             damaged: BTreeSet::new(),
@@ -87,7 +93,9 @@ impl Upkeep {
     /// The next leader takes over. Orders that wait here get `Undetermined`, except for a move that
     /// is kept.
     pub(crate) fn leadership_ended(&mut self, region: RegionId, keeps_move: bool) {
-        self.merges.remove(&region);
+        if let Some(merge) = self.merges.get_mut(&region) {
+            merge.responder = None;
+        }
         if !keeps_move {
             self.moves.remove(&region);
         }
@@ -153,6 +161,7 @@ impl RegionStore {
         self.sweep_full_stores();
         self.sweep_links();
         self.hand_over_if_log_hangs();
+        self.hand_over_if_commits_are_late();
         self.compact_engine()?;
         self.sweep_throttle()?;
         self.find_damage()?;

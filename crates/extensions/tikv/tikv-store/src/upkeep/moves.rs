@@ -51,7 +51,8 @@ impl RegionStore {
             return;
         }
         let deadline = self.now.after(nanos(self.config.move_timeout));
-        let stores = replica.descriptor.replicas().map(ReplicaId::store).collect();
+        // Learners are left over from a move that was given up, perhaps since their stores are ill.
+        let stores = replica.descriptor.voter_stores();
         let idle = Move { stores, discard: None, check: None, deadline, responder: None };
         self.upkeep.moves.entry(region).or_insert(idle).discard = Some(damaged);
     }

@@ -8,6 +8,7 @@ mod crossings;
 mod damage;
 mod directories;
 mod full_disks;
+mod ill_peers;
 mod late;
 mod limits;
 mod packets;

@@ -22,7 +22,7 @@ use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
 use quorate_tikv_store::{
     Executor, JobKind, LinkEvent, PacketLane, RegionError, RegionOrder, RegionRoute, RegionStatus,
     RegionStore, StoreConfig, StoreEnv, StoreError, StoreEvent, StoreHandle, StoreIdentity,
-    StoreJob, StoreNetwork, StoreObserver,
+    StoreJob, StoreNetwork, StoreObserver, describe_packet,
 };
 use quorate_vfs::MemoryVfs;
 
@@ -96,6 +96,9 @@ pub(crate) struct Rig {
     pub(crate) running: BTreeMap<u32, Running>,
     /// This store gets no packet, and the others get only `Alive` from it.
     pub(crate) muted: Option<u32>,
+    /// Whether a packet with this sender, receiver and text goes to `withheld`.
+    pub(crate) withholds: Option<fn(u32, u32, &str) -> bool>,
+    pub(crate) withheld: Vec<(u32, u32, Bytes)>,
     /// No job runs, as on disks that are very slow.
     pub(crate) holds_jobs: bool,
     /// The packets of the last step.
@@ -147,6 +150,8 @@ impl Rig {
                 &boundaries,
             ),
             muted: None,
+            withholds: None,
+            withheld: Vec::new(),
             holds_jobs: false,
             starts: 0,
         }
@@ -202,7 +207,9 @@ impl Rig {
         for (from, running) in &self.running {
             for (to, packet) in running.ports.packets.lock().drain(..) {
                 let is_muted = [Some(*from), Some(to.0)].contains(&self.muted);
-                if let Some(receiver) = self.running.get(&to.0).filter(|_| !is_muted) {
+                if self.withholds.is_some_and(|it| it(*from, to.0, &describe_packet(&packet))) {
+                    self.withheld.push((*from, to.0, packet));
+                } else if let Some(receiver) = self.running.get(&to.0).filter(|_| !is_muted) {
                     self.delivered.push(packet.clone());
                     if let Some(recorded) = &mut self.recorded {
                         recorded.push((*from, to.0, packet.clone()));
