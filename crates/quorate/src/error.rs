@@ -175,6 +175,12 @@ pub enum Error {
         "member {0} runs an older version of the state machine, or does not answer: upgrade and start it, or remove it"
     )]
     OlderProgram(u64),
+    /// The disk of this member has no room for the command or the snapshot, or the voters that have
+    /// room are no majority. Nothing was done. Commands are taken again as soon as there is room.
+    #[error(
+        "the disk is full, on this member or on too many voters of the group: free space where the metric `quorate_disk_free_bytes` is low, or use a member that has room"
+    )]
+    DiskFull,
 }
 
 impl Error {
@@ -183,7 +189,7 @@ impl Error {
         match self {
             Self::NoLeader | Self::Overloaded | Self::Faulted | Self::TooLarge => true,
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
-            Self::OlderRelease | Self::NotHere | Self::GroupLost => true,
+            Self::OlderRelease | Self::NotHere | Self::GroupLost | Self::DiskFull => true,
             Self::VersionNotRaised(_) | Self::OlderProgram(_) => true,
             Self::AlreadyApplied => false,
             Self::Timeout | Self::Unknown(_) | Self::Stopped | Self::GroupFailed => false,

@@ -94,6 +94,7 @@ mod member;
 mod process;
 mod replica;
 mod replicated;
+mod reserve;
 // The listing of promised items sets `quorate_api`, since rustdoc leaves hidden items out.
 #[cfg_attr(not(quorate_api), doc(hidden))]
 #[deprecated = "use `Config::open`, or `quorate-testkit` for simulations"]
@@ -102,6 +103,8 @@ pub mod sides;
 pub mod simulation;
 mod snapshot;
 mod startup;
+#[cfg(test)]
+mod test_cluster;
 mod threads;
 mod transport;
 

@@ -156,6 +156,13 @@ impl Wal {
         }
     }
 
+    /// The bytes that it can write without a new file: the rest of its segment, and its spare ones.
+    pub fn unused_bytes(&self) -> u64 {
+        let size_bytes = self.segments.get(self.next.segment).map_or(0, |it| it.size_bytes);
+        size_bytes.saturating_sub(self.end)
+            + self.segments.spare_count() as u64 * self.config.segment_bytes
+    }
+
     /// The group whose entries pin the oldest segment, when it is not the current one: compacting
     /// it frees space first.
     pub fn oldest_group(&self) -> Option<GroupId> {

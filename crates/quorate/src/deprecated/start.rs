@@ -9,7 +9,9 @@ impl Config {
     /// [bootstrapped](Self::bootstrap). Initial members that have lost their disks, and reach no
     /// other initial member, therefore begin a second cluster. They end when a member of the old
     /// one calls, and the commands that they acknowledged until then are not in the old cluster.
-    #[deprecated = "takes a lost disk for a first start: use `Config::founder` and `Start`"]
+    #[deprecated = "takes a lost disk for a first start: a replaced initial member that reaches no \
+                    other bootstraps a second cluster, and the commands that it acknowledges there \
+                    are lost. Use `Config::founder`, and `Start::Found` only once"]
     #[cfg_attr(not(quorate_api), doc(hidden))]
     pub fn new<A: Into<String>>(
         data_dir: impl Into<PathBuf>,

@@ -8,6 +8,8 @@ use quorate_host::{HostLog, OpenLog};
 use quorate_node::{Entry, LogError, LogRecord, LogStore};
 use quorate_raft::{EntryRange, GroupId, Index};
 
+use crate::reserve::Reserve;
+
 type Log = Mutex<Box<dyn HostLog>>;
 
 /// A second way to the log, which does not keep it open.
@@ -15,11 +17,12 @@ type Log = Mutex<Box<dyn HostLog>>;
 pub(crate) struct LogReader(Weak<Log>);
 
 impl LogReader {
-    /// From now on, reads the log that it returns.
-    pub(crate) fn share(&mut self, (log, groups): OpenLog) -> OpenLog {
+    /// From now on, reads the log that it returns. That log tells `reserve` of its room.
+    pub(crate) fn share(&mut self, (log, groups): OpenLog, reserve: &Arc<Reserve>) -> OpenLog {
+        reserve.note_log(0, log.unused_bytes());
         let log = Arc::new(Mutex::new(log));
         self.0 = Arc::downgrade(&log);
-        (Box::new(Shared(log)), groups)
+        (Box::new(Shared(log, Arc::clone(reserve))), groups)
     }
 
     /// All entries of `range`. Writes wait meanwhile, so that no leader replaces a part of them.
@@ -45,15 +48,22 @@ impl LogReader {
 }
 
 #[derive(Debug)]
-struct Shared(Arc<Log>);
+struct Shared(Arc<Log>, Arc<Reserve>);
 
 impl LogStore for Shared {
     fn append(&mut self, records: &[LogRecord<'_>]) -> Result<(), LogError> {
-        self.0.lock().append(records)
+        let mut log = self.0.lock();
+        let before = log.written_bytes();
+        log.append(records)?;
+        self.1.note_log(log.written_bytes() - before, log.unused_bytes());
+        Ok(())
     }
 
     fn sync(&mut self) -> Result<(), LogError> {
-        self.0.lock().sync()
+        let mut log = self.0.lock();
+        log.sync()?;
+        self.1.note_log(0, log.unused_bytes());
+        Ok(())
     }
 
     fn read(

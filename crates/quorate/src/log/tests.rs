@@ -156,7 +156,9 @@ fn move_removes_only_the_files_of_the_write_ahead_log() {
 #[test]
 fn reader_gives_all_entries_within_its_limit_or_none() {
     let mut reader = super::LogReader::default();
-    let (mut log, _) = reader.share(open(&MemoryVfs::new(), None).unwrap());
+    let disk = MemoryVfs::new();
+    let reserve = crate::reserve::Reserve::new(&(Arc::new(disk.clone()) as _), Path::new(""), 0);
+    let (mut log, _) = reader.share(open(&disk, None).unwrap(), &reserve);
     let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: 8 };
     let entries = &[1, 2, 3].map(|it| Entry { meta, payload: vec![it; 8].into() });
     let group = GroupId(7);

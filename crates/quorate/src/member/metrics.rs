@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{GroupStatus, Member, ReplicaState};
-use crate::{StateMachine, process::Group};
+use crate::{StateMachine, process::Group, snapshot::SnapshotFailure};
 
 /// The current value of one metric. `Display` gives it in Prometheus's text format.
 #[derive(Clone, Debug, PartialEq)]
@@ -139,7 +139,38 @@ impl<M: StateMachine> Member<M> {
             .into_iter()
             .map(|(name, help, count)| gauge(name, help, count))
             .chain(own)
+            .chain(self.disk_metrics())
             .collect()
+    }
+
+    /// The metrics of the disk's room, and of failed snapshots.
+    #[allow(clippy::cast_precision_loss, reason = "Prometheus's values are floats")]
+    fn disk_metrics(&self) -> Vec<MetricSample> {
+        let sample =
+            |kind, (name, help), value: u64| MetricSample { name, help, kind, value: value as f64 };
+        let groups = self.process().groups();
+        let reserve = &self.process().first.reserve;
+        let failure = |group: &Arc<Group>| {
+            let refused = group.replica.snapshot_without_room().map(|_| SnapshotFailure::NoRoom);
+            group.failed_snapshots.cause_after(group.store.applied().index.0).or(refused)
+        };
+        let failures: Vec<_> = groups.iter().filter_map(failure).collect();
+        let count = |cause| failures.iter().filter(|it| **it == cause).count() as u64;
+        let mut samples: Vec<_> =
+            SnapshotFailure::ALL.map(|it| sample(MetricKind::Gauge, it.gauge(), count(it))).into();
+        samples.push(sample(
+            MetricKind::Counter,
+            ("quorate_snapshots_failed_total", "Snapshots that failed, so that their log stayed."),
+            self.process().counters.failed_snapshots.load(Relaxed),
+        ));
+        samples.push(sample(
+            MetricKind::Counter,
+            ("quorate_files_without_room_total", "Snapshots, copies and backups that had no room."),
+            reserve.refused_files.load(Relaxed),
+        ));
+        let free = ("quorate_disk_free_bytes", "The free space on the disk of the log.");
+        samples.extend(reserve.free_bytes().map(|bytes| sample(MetricKind::Gauge, free, bytes)));
+        samples
     }
 
     /// The name, the description and the value of each gauge that counts groups.
@@ -148,14 +179,7 @@ impl<M: StateMachine> Member<M> {
         let count =
             |holds: fn(&GroupStatus) -> bool| groups.iter().filter(|it| holds(it)).count() as u64;
         let replicas = self.process().groups();
-        let has_no_snapshot =
-            |it: &&Arc<Group>| it.too_deep_at.load(Relaxed) > it.store.applied().index.0;
         vec![
-            (
-                "quorate_groups_too_deep",
-                "Groups here whose state is nested too deeply for a snapshot, so their log grows.",
-                replicas.iter().filter(has_no_snapshot).count() as u64,
-            ),
             (
                 "quorate_groups_fenced",
                 "Further groups whose replica here is not known to be current, and does not serve.",

@@ -134,6 +134,7 @@ impl<M: StateMachine> Member<M> {
             Box::pin(self.require_version(version, None)).await?;
         }
         self.until_proposable().await?;
+        self.process().admit_command(group, command.as_ref().len())?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
         group.replica.propose(pending, &command::plain(command.as_ref()), Scope::Anywhere, waiter);

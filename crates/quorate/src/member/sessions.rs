@@ -95,6 +95,7 @@ impl<M: StateMachine> Member<M> {
             Box::pin(self.require_version(version, Some(request))).await?;
         }
         self.until_proposable().await?;
+        self.process().admit_command(group, command.as_ref().len())?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
         let entry = Command::Once(request, command.as_ref()).encode();

@@ -16,7 +16,6 @@ use super::Member;
 use crate::{
     BoxError, Error, FatalError, StateMachine,
     command::Command,
-    machine::TooDeep,
     process::{AnyState, Question, decode_hash},
     replicated::StateHash,
 };
@@ -49,6 +48,7 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// [`Error::Stopped`]: the member has ended, perhaps because the snapshot failed.
     /// [`Error::Invalid`]: the state is nested too deeply, and the log is kept.
+    /// [`Error::DiskFull`]: the snapshot would take the log's reserve, and the log is kept.
     ///
     /// # Cancel safety
     /// After the first poll the snapshot is written, even if the future is dropped. It has no
@@ -56,13 +56,17 @@ impl<M: StateMachine> Member<M> {
     pub async fn take_snapshot(&self) -> Result<u64, Error> {
         let group = &self.0.state.group;
         let wanted = self.applied();
+        group.retry_snapshot(u64::MAX);
         group.snapshot_wanted.fetch_max(wanted, SeqCst);
         group.replica.wake_machine();
         let kept = || Some(group.store.applied().index.0).filter(|index| *index >= wanted);
         let refusal = || self.0.state.refusal.get().copied().map(Err);
-        let is_too_deep = || group.too_deep_at.load(SeqCst) >= wanted;
-        let too_deep = || is_too_deep().then_some(Err(Error::Invalid(TooDeep::TEXT)));
-        let outcome = || refusal().or_else(|| kept().map(Ok)).or_else(too_deep);
+        let failed = &group.failed_snapshots;
+        let failure = || {
+            let cause = (failed.index() >= wanted).then(|| failed.cause_after(0))?;
+            cause.map(|cause| Err(cause.error()))
+        };
+        let outcome = || refusal().or_else(|| kept().map(Ok)).or_else(failure);
         self.process().until(Duration::MAX, outcome).await?
     }
 

@@ -61,7 +61,8 @@ impl Process {
         let groups = groups.iter().skip(usize::from(!gives_all));
         let led: Vec<_> = groups.filter(|it| it.replica.status.leads().is_some()).collect();
         let able = self.known().into_iter().filter(|it| it.may_lead() && is_preferred(it.id));
-        let able: Vec<_> = able.map(|it| it.node).filter(|it| !self.has_stall(*it)).collect();
+        let is_well = |node: &NodeId| !self.has_stall(*node) && !self.is_full(*node);
+        let able: Vec<_> = able.map(|it| it.node).filter(is_well).collect();
         let mut counts = self.leader_counts();
         let mut handed = 0;
         for group in led.iter().cycle().skip(rounds.next % led.len().max(1)).take(led.len()) {

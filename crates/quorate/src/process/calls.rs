@@ -18,7 +18,7 @@ use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
 use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
-use super::{Group, Process, addresses, notices, reports, restoring, retirement::Purpose};
+use super::{Group, Process, addresses, notices, reports, restoring, retirement::Purpose, room};
 use crate::{
     codec::{Decoder, Encoder},
     replicated::StateHash,
@@ -174,6 +174,9 @@ impl Process {
                 if body.first() == Some(&addresses::KIND) =>
             {
                 self.take_address(from, &body);
+            }
+            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&room::KIND) => {
+                self.take_room(from, &body);
             }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);

@@ -29,7 +29,8 @@ use crate::{
     command::{Command, RESTORES_VERSION},
     log::LogReader,
     replicated::{Hashes, Records, ReplicaVersions, SharedState, replica_id},
-    snapshot::{SnapshotStore, Stamp},
+    reserve::{Priority, Reserve},
+    snapshot::{FailedSnapshots, SnapshotStore, Stamp},
     startup,
 };
 
@@ -60,6 +61,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) news: &'a Arc<News>,
     pub(crate) reader: &'a LogReader,
     pub(crate) fence: &'a Arc<Fence>,
+    pub(crate) reserve: &'a Arc<Reserve>,
 }
 
 /// A group's replica, and the state that its apply loop publishes.
@@ -101,8 +103,10 @@ pub(crate) struct Group {
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
     pub(crate) snapshot_wanted: AtomicU64,
-    /// The last index at which its state was too deep for a snapshot.
-    pub(crate) too_deep_at: AtomicU64,
+    pub(crate) failed_snapshots: FailedSnapshots,
+    pub(crate) reserve: Arc<Reserve>,
+    /// The room for commands in the logs of a majority of its voters, in bytes.
+    pub(super) majority_room: AtomicU64,
     pub(crate) news: Arc<News>,
     /// Whether the program got its handle. A cancelled call leaves the group open without one.
     pub(crate) has_handle: AtomicBool,
@@ -121,7 +125,7 @@ impl Group {
     /// Creates the group. Also returns the snapshot that its state starts from, if a leader sent
     /// it. `number` is random.
     pub(crate) fn new(
-        Surroundings { host, news, reader, fence }: Surroundings<'_>,
+        Surroundings { host, news, reader, fence, reserve }: Surroundings<'_>,
         id: GroupId,
         incarnation: u64,
         membership: Membership,
@@ -129,7 +133,7 @@ impl Group {
         number: u64,
     ) -> anyhow::Result<(Arc<Self>, Option<SnapshotMeta>)> {
         let OpenState { dir, engine, installed } = state;
-        let store = Arc::new(SnapshotStore::open(host, id)?);
+        let store = Arc::new(SnapshotStore::open(host, id, reserve)?);
         store.take_from(&*engine)?;
         let installed = store.installed().or(installed);
         let waiters = Arc::new(Waiters::new(host.identity.me, number));
@@ -156,7 +160,9 @@ impl Group {
             log_end: AtomicU64::new(0),
             began_as_member: AtomicBool::new(false),
             snapshot_wanted: AtomicU64::new(0),
-            too_deep_at: AtomicU64::new(0),
+            failed_snapshots: FailedSnapshots::default(),
+            reserve: Arc::clone(reserve),
+            majority_room: AtomicU64::new(u64::MAX),
             news: Arc::clone(news),
             began_alone: AtomicBool::new(false),
             reached: AtomicU64::new(0),
@@ -273,8 +279,13 @@ impl Group {
         scope: Scope,
         waiter: Option<Waiter<Result<u64, Error>>>,
     ) {
-        let waiter = waiter.map(|waiter| (waiter, None));
-        self.replica.propose(&self.waiters.control, &command.encode(), scope, waiter);
+        let entry = command.encode();
+        if self.admits(entry.len() as u64, Priority::Upkeep) {
+            let waiter = waiter.map(|waiter| (waiter, None));
+            self.replica.propose(&self.waiters.control, &entry, scope, waiter);
+        } else if let Some(waiter) = waiter {
+            waiter.give(Ok(Err(Error::DiskFull)), &mut WakeBatch::default());
+        }
     }
 
     pub(crate) fn is_open(&self) -> bool {

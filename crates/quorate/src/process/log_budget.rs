@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use super::Group;
+use crate::reserve::{Priority, Reserve};
 
 /// The bytes of commands that all groups may keep behind their snapshots, and again before them.
 const SHARED_LOG_BYTES: u64 = 64 << 20;
@@ -21,12 +22,19 @@ pub(crate) struct LogShare {
     pub(crate) since: AtomicU64,
     /// Whether its apply loop must consider a checkpoint, even if it is idle.
     pub(crate) is_exceeded: AtomicBool,
+    /// Whether it is to keep nothing behind its snapshot, once.
+    pub(crate) is_to_be_cut: AtomicBool,
 }
 
 impl Default for LogShare {
     fn default() -> Self {
-        let allowed = SHARED_LOG_BYTES.into();
-        Self { allowed, kept: 0.into(), since: 0.into(), is_exceeded: false.into() }
+        Self {
+            allowed: SHARED_LOG_BYTES.into(),
+            kept: 0.into(),
+            since: 0.into(),
+            is_exceeded: false.into(),
+            is_to_be_cut: false.into(),
+        }
     }
 }
 
@@ -41,15 +49,32 @@ impl Group {
     pub(crate) fn log_bytes_max(&self) -> u64 {
         self.log.allowed.load(Relaxed).max(2 * self.store.state_bytes())
     }
+
+    /// Has the log cut at the newest snapshot, which is taken first if there is none.
+    pub(crate) fn cut_log(&self) {
+        self.snapshot_wanted.fetch_max(1, Relaxed);
+        self.log.is_to_be_cut.store(true, Relaxed);
+        self.consider_checkpoint();
+    }
+
+    /// Has the apply loop consider a checkpoint, even if it is idle.
+    pub(crate) fn consider_checkpoint(&self) {
+        if !self.log.is_exceeded.swap(true, Relaxed) {
+            self.replica.wake_machine();
+        }
+    }
 }
 
-pub(super) fn divide(groups: &[Arc<Group>]) {
+/// The bound shrinks with the log's room, so that snapshots free the log before it is full.
+pub(super) fn divide(groups: &[Arc<Group>], reserve: &Reserve) {
+    let shared = reserve.room(Priority::Command).max(reserve.segment_bytes / 2);
     let open = || groups.iter().filter(|group| group.is_open());
-    let allowed = level(open().map(|group| group.log.used()).collect(), SHARED_LOG_BYTES);
+    let allowed =
+        level(open().map(|group| group.log.used()).collect(), shared.min(SHARED_LOG_BYTES));
     for group in open() {
         group.log.allowed.store(allowed, Relaxed);
-        if group.log.used() > group.log_bytes_max() && !group.log.is_exceeded.swap(true, Relaxed) {
-            group.replica.wake_machine();
+        if group.log.used() > group.log_bytes_max() {
+            group.consider_checkpoint();
         }
     }
 }

@@ -19,6 +19,7 @@ mod replicas;
 mod reports;
 mod restoring;
 mod retirement;
+mod room;
 mod roster;
 mod routes;
 mod session_clock;
@@ -71,6 +72,7 @@ pub(crate) struct Process {
     set_aside: Mutex<BTreeMap<GroupId, Mono>>,
     restores: Mutex<restoring::Restores>,
     notices: Mutex<notices::Notices>,
+    rooms: Mutex<room::Rooms>,
     addresses: Mutex<addresses::Addresses>,
     /// The groups whose messages are dropped, because this member has left them.
     muted: ArcSwap<BTreeSet<GroupId>>,
@@ -126,6 +128,7 @@ impl Process {
             set_aside: Mutex::default(),
             restores: Mutex::default(),
             notices: Mutex::default(),
+            rooms: Mutex::default(),
             muted: ArcSwap::default(),
             working: RwLock::default(),
             opening: Mutex::default(),
@@ -171,7 +174,8 @@ impl Process {
         let groups = self.groups();
         let further = groups.get(1..).unwrap_or_default();
         let stalls = groups.iter().filter(|group| stall::tend(group)).count();
-        log_budget::divide(&groups);
+        self.tend_room(&groups);
+        log_budget::divide(&groups, &self.first.reserve);
         // The fence sees these records or later ones, before any step that relies on it.
         let records = self.records();
         self.tend_fence();
@@ -265,6 +269,7 @@ pub(crate) struct Counters {
     pub(crate) failed_proposals: AtomicU64,
     pub(crate) failed_reads: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
+    pub(crate) failed_snapshots: AtomicU64,
     pub(crate) snapshots_sent: AtomicU64,
     pub(crate) snapshots_installed: AtomicU64,
     pub(crate) state_mismatches: AtomicU64,

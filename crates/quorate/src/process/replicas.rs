@@ -250,7 +250,8 @@ impl Process {
         let host = &self.host;
         let number = self.draw()?;
         let fence = &self.router.fence;
-        let shared = Surroundings { host, news: &self.news, reader: &self.first.reader, fence };
+        let Group { reader, reserve, .. } = &*self.first;
+        let shared = Surroundings { host, news: &self.news, reader, fence, reserve };
         let (group, _) =
             Group::new(shared, id, incarnation, first, host.make_bare_state(id)?, number)?;
         let behind = Arc::clone(host);

@@ -273,7 +273,7 @@ impl Process {
         restores.staged.insert((id, call));
         drop(restores);
         let _trying = Trying(self, id);
-        let file = backup.stage(&self.host, &snapshot::staged_path(&self.host, id, call))?;
+        let file = backup.stage(self, &snapshot::staged_path(&self.host, id, call))?;
         if self.config.groups.factory.is_some() {
             self.try_backup(id, &file).context("the trial of the backup has failed")?;
         }

@@ -174,14 +174,18 @@ impl Process {
         mut message: PeerMessage,
     ) -> Option<ServiceMessage> {
         if message.group().is_none_or(|group| group == SYSTEM_GROUP) {
-            return self.host.take_peer_message(from, message);
+            return self.hand_in(from, message);
         }
         // No successor is made while the lock is held.
         let routes = self.router.routes.read_recursive();
         let passes = routes.pass(&routes.inward, &mut from, &mut message)
             && !self.router.is_fenced(&message)
             && !self.muted.load().contains(&message.group()?);
-        passes.then(|| self.host.take_peer_message(from, message))?
+        passes.then(|| self.hand_in(from, message))?
+    }
+
+    fn hand_in(&self, from: NodeId, message: PeerMessage) -> Option<ServiceMessage> {
+        self.has_room_for(&message).then(|| self.host.take_peer_message(from, message))?
     }
 }
 

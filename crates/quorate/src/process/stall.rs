@@ -10,7 +10,7 @@ use std::sync::{
 
 use parking_lot::Mutex;
 use quorate_host::{Inspection, Waiter, nanoseconds};
-use quorate_raft::Mono;
+use quorate_raft::{Mono, NodeId};
 
 use super::Group;
 
@@ -57,22 +57,29 @@ pub(super) fn tend(group: &Arc<Group>) -> bool {
     if lasted >= limit && group.replica.status.leads().is_some() {
         // The next attempt follows after another election timeout.
         *seen = Some((call, since.after(nanoseconds(host.config.election_timeout))));
-        hand_over(group);
+        hand_over(group, "the state machine hangs", |_| true);
     }
     lasted >= host.config.election_timeout
 }
 
-fn hand_over(group: &Group) {
+/// Hands leadership to a voter that `is_fit`, for the reason `why`.
+pub(super) fn hand_over(
+    group: &Group,
+    why: &'static str,
+    is_fit: impl Fn(NodeId) -> bool + Send + 'static,
+) {
     let replica = Arc::clone(&group.replica);
     let me = group.replica.id();
     let hand_over = move |seen: Result<Inspection, _>| {
         let Ok(Inspection { peers, voters, .. }) = seen else { return };
-        let may_lead = |node| node != me && voters.contains(&node) && !node.is_witness();
+        let may_lead = |node: NodeId| {
+            node != me && voters.contains(&node) && !node.is_witness() && is_fit(node)
+        };
         let able = peers.iter().filter(|peer| peer.is_replicating() && may_lead(peer.node));
         // The next voter in a ring, so that two hung members do not take turns.
         let next = able.min_by_key(|peer| (!peer.recent_active, peer.node.0.wrapping_sub(me.0)));
         if let Some(to) = next.map(|peer| peer.node) {
-            tracing::warn!(group = replica.group.0, "the state machine hangs: handing over");
+            tracing::warn!(group = replica.group.0, "{why}: handing over");
             replica.transfer_leader(to);
         }
     };

@@ -55,10 +55,9 @@ use crate::{
     Error, FrozenState, StateMachine,
     command::Command,
     jobs::machine_thread,
-    machine::TooDeep,
     member::Changing,
-    process::{Group, Process},
-    snapshot::{Head, Pace, SnapshotFile},
+    process::{Counters, Group, Process},
+    snapshot::{Head, Pace, SnapshotFailure, SnapshotFile},
 };
 
 /// The fixed cost of replaying an entry, expressed in snapshot bytes.
@@ -77,7 +76,7 @@ pub struct Replicated<M: StateMachine> {
     answers: Answers<M::Answer>,
     /// The number of entries after which a new snapshot is due.
     snapshot_count: u64,
-    /// The index of the last snapshot that was begun. The newest is older if that was too deep.
+    /// The index of the last snapshot that was begun. The newest is older if that has failed.
     captured: u64,
     /// The outcome of the job that writes a snapshot.
     writing: Option<Receiver<anyhow::Result<()>>>,
@@ -85,6 +84,7 @@ pub struct Replicated<M: StateMachine> {
     noticed: u64,
     /// For an async state machine: whether its runtime runs while the member stops.
     stops_async: Option<Arc<AtomicBool>>,
+    counters: Arc<Counters>,
     /// The promised interface says that this type is not `Sync`.
     not_sync: PhantomData<Cell<()>>,
 }
@@ -159,6 +159,7 @@ impl<M: StateMachine> Replicated<M> {
             writing: None,
             noticed: 0,
             stops_async,
+            counters: Arc::clone(&process.counters),
             not_sync: PhantomData,
         };
         if let Some(file) = store.newest_file() {
@@ -183,33 +184,33 @@ impl<M: StateMachine> Replicated<M> {
         self.answers.is_news = true;
         if self.is_on_disk && file.has_state {
             let head = Head { installed: file.head.installed.clone(), ..self.state.sync()? };
-            self.state.group.store.save(head, None, Pace::Full)?;
+            self.bear(self.state.group.store.save(head, None, Pace::Full))?;
         } else if library_state::split_tail(&file.head.library)?.0.is_some() {
             // Members of release 0.3.0 cannot read a tail.
             let (head, state) = self.state.freeze()?;
             let head = Head { installed: file.head.installed.clone(), ..head };
-            self.bear_depth(self.state.group.store.save(head, Some(state), Pace::Full))?;
+            self.bear(self.state.group.store.save(head, Some(state), Pace::Full))?;
         }
         Ok(())
     }
 
-    /// Goes on without a snapshot of a state that is too deep. All members have that state, and
-    /// would end at each start. The log stays, and a later command can make the state flatter.
-    fn bear_depth(&self, saved: anyhow::Result<()>) -> anyhow::Result<()> {
-        if !saved.as_ref().is_err_and(TooDeep::caused) {
-            return saved;
-        }
+    /// Goes on without a snapshot that has [failed](SnapshotFailure). The log stays.
+    fn bear(&self, saved: anyhow::Result<()>) -> anyhow::Result<()> {
+        let Err(error) = saved else { return Ok(()) };
+        let Some(cause) = SnapshotFailure::of(&error) else { return Err(error) };
         let group = &self.state.group;
-        tracing::error!(group = group.replica.group.0, error = %TooDeep, "the log cannot be cut");
-        group.too_deep_at.store(self.captured, SeqCst);
+        let error = format!("{error:#}");
+        tracing::error!(group = group.replica.group.0, error, "the log cannot be cut");
+        self.counters.failed_snapshots.fetch_add(1, Relaxed);
+        group.failed_snapshots.note(self.captured, cause, group.reserve.measure());
         group.announce();
         Ok(())
     }
 
-    /// The index of the newest snapshot, or of a later one that was too deep.
+    /// The index of the newest snapshot, or of a later one that has failed.
     fn last_tried(&self) -> Index {
         let group = &self.state.group;
-        group.store.applied().index.max(Index(group.too_deep_at.load(SeqCst)))
+        group.store.applied().index.max(Index(group.failed_snapshots.index()))
     }
 
     fn is_requested(&self) -> bool {
@@ -335,7 +336,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
                     let error = format!("{error:#}");
                     tracing::warn!(group, error, "a replica is closed without a last snapshot");
                 }
-                saved => self.bear_depth(saved)?,
+                saved => self.bear(saved)?,
             }
         }
         Ok(self.state.group.store.applied().index)
@@ -351,13 +352,13 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let kept = store.applied().index.0;
         if is_wanted && self.state.position.lock().sessions.has_answer_after(kept) {
             let (head, state) = self.capture()?;
-            store.save(head, state, Pace::Full)?;
+            self.bear(store.save(head, state, Pace::Full))?;
         }
         Ok(())
     }
 
     fn wants_checkpoint(&self) -> bool {
-        self.is_requested()
+        self.is_requested() || self.state.group.log.is_to_be_cut.load(Relaxed)
     }
 
     fn begin_checkpoint(&mut self) -> anyhow::Result<Option<Job>> {
@@ -374,7 +375,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
 
     fn end_checkpoint(&mut self) -> anyhow::Result<bool> {
         match self.writing.as_ref().map_or(Ok(Ok(())), Receiver::try_recv) {
-            Ok(outcome) => self.bear_depth(outcome)?,
+            Ok(outcome) => self.bear(outcome)?,
             Err(TryRecvError::Empty) => return Ok(false),
             Err(TryRecvError::Disconnected) => bail!("the job that writes a snapshot did not end"),
         }
@@ -396,7 +397,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// The loop asks at the end of a checkpoint, and has the log cut to it.
     fn log_bytes_max(&self) -> u64 {
         let group = &self.state.group;
-        let bytes_max = if group.is_closing() { 0 } else { group.log_bytes_max() };
+        let keeps_none = group.log.is_to_be_cut.swap(false, Relaxed) || group.is_closing();
+        let bytes_max = if keeps_none { 0 } else { group.log_bytes_max() };
         group.log.kept.fetch_min(bytes_max, Relaxed);
         bytes_max
     }

@@ -19,6 +19,7 @@ use super::file::{HEADER_BYTES, Head, PIECE_BYTES, SnapshotFile, piece_sum};
 use crate::{
     FrozenState,
     fatal::{MachineCall, catch},
+    reserve::FileLimit,
 };
 
 /// The pace at which a file is written.
@@ -82,6 +83,7 @@ pub(crate) struct Draft {
     file: Box<dyn VfsFile>,
     name: Temporary,
     pace: Pace,
+    limit: Option<FileLimit>,
     is_cancelled: Arc<AtomicBool>,
     /// Buffered bytes, at most one piece.
     piece: Vec<u8>,
@@ -107,6 +109,7 @@ impl Draft {
             file: file.with_context(|| format!("create {}", path.display()))?,
             name: Temporary(Arc::clone(vfs), path),
             pace,
+            limit: None,
             is_cancelled,
             piece: Vec::new(),
             pieces: 0,
@@ -115,6 +118,18 @@ impl Draft {
             synced: 0,
             failure: None,
         })
+    }
+
+    /// Keeps the file out of the log's reserve.
+    pub(crate) fn within(self, limit: FileLimit) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    /// Writes `bytes` at the file's end.
+    fn extend(&self, bytes: &[u8]) -> io::Result<()> {
+        let write = || self.file.write_all_at(bytes, self.offset);
+        let Some(limit) = &self.limit else { return write() };
+        limit.write(bytes.len() as u64, self.offset + bytes.len() as u64, write)
     }
 
     /// Writes `state`, if there is one, and completes the file.
@@ -153,7 +168,7 @@ impl Draft {
             self.write_piece()?;
         }
         let (header, trailer) = head.encode(has_state.then_some(self.state_bytes));
-        self.file.write_all_at(&trailer, self.offset)?;
+        self.extend(&trailer)?;
         self.file.write_all_at(&header, 0)?;
         self.file.sync_data()
     }
@@ -166,7 +181,7 @@ impl Draft {
         self.state_bytes += self.piece.len() as u64;
         self.piece.extend_from_slice(&sum);
         let began = Instant::now();
-        self.file.write_all_at(&self.piece, self.offset)?;
+        self.extend(&self.piece)?;
         self.offset += self.piece.len() as u64;
         self.pieces += 1;
         self.piece.clear();

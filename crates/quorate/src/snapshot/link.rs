@@ -7,6 +7,7 @@ use quorate_host::{Clock, Host};
 use quorate_vfs::{Open, Vfs};
 
 use super::draft::Temporary;
+use crate::reserve;
 
 /// The bytes that a copy reads at a time.
 const COPY_BYTES: usize = 1 << 20;
@@ -24,12 +25,21 @@ pub(crate) fn link(host: &Host, from: &Path, to: &Path) -> anyhow::Result<()> {
         let _name = Temporary(Arc::clone(vfs), draft.clone());
         let is_real = matches!(host.clock, Clock::System { .. });
         if !is_real || std::fs::hard_link(from, &draft).is_err() {
+            check_room(host, from)?;
             copy(&**vfs, from, &draft)?;
         }
         vfs.rename(&draft, to)?;
         sync_parent(&**vfs, to)
     };
     link().with_context(|| format!("copy {} to {}", from.display(), to.display()))
+}
+
+/// Keeps a copy of the file at `path` out of the log's reserve.
+fn check_room(host: &Host, path: &Path) -> io::Result<()> {
+    let kept = host.bytes_kept_free();
+    let needed = host.vfs.open(path, Open::Read)?.size_bytes()? + host.snapshot_bytes_claimed();
+    let is_short = host.vfs.free_bytes(path).is_some_and(|free| free < needed + kept);
+    if is_short { Err(reserve::no_room(kept)) } else { Ok(()) }
 }
 
 fn copy(vfs: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {

@@ -5,6 +5,7 @@
 
 mod by_name;
 mod draft;
+mod failure;
 mod file;
 mod incoming;
 mod link;
@@ -40,10 +41,11 @@ use self::{
 };
 pub(crate) use self::{
     draft::{Draft, Pace, write_frozen},
+    failure::{FailedSnapshots, SnapshotFailure},
     file::{Head, SnapshotFile, Stamp},
     link::{link, remove_durably},
 };
-use crate::FrozenState;
+use crate::{FrozenState, reserve::Reserve};
 
 /// A replaced file is truncated in steps of this many bytes, since freeing it at once stalls the
 /// log.
@@ -125,6 +127,7 @@ fn release(vfs: &Arc<dyn Vfs>, group: GroupId, file: &mut SnapshotFile) -> Optio
 /// The snapshots of one group.
 pub(crate) struct SnapshotStore {
     vfs: Arc<dyn Vfs>,
+    reserve: Arc<Reserve>,
     group: GroupId,
     path: PathBuf,
     /// A simulated disk needs no pauses.
@@ -151,7 +154,11 @@ impl fmt::Debug for SnapshotStore {
 impl SnapshotStore {
     /// Opens a group's file, if there is one, and checks all of it: damage must show before a state
     /// machine is half restored. Damage is left to [`Self::check`].
-    pub(crate) fn open(host: &Host, group: GroupId) -> anyhow::Result<Self> {
+    pub(crate) fn open(
+        host: &Host,
+        group: GroupId,
+        reserve: &Arc<Reserve>,
+    ) -> anyhow::Result<Self> {
         let path = path(&host.config.data_dir, host.identity.me, group);
         let loss = OnceLock::new();
         let mut newest = match host.vfs.open(&path, Open::Existing) {
@@ -180,6 +187,7 @@ impl SnapshotStore {
         let by_name = newest.as_mut().and_then(|file| release(&host.vfs, group, file));
         Ok(Self {
             vfs: Arc::clone(&host.vfs),
+            reserve: Arc::clone(reserve),
             group,
             path,
             is_paced: matches!(host.clock, Clock::System { .. }),
@@ -250,7 +258,10 @@ impl SnapshotStore {
         pace: Pace,
     ) -> anyhow::Result<()> {
         let _writer = self.writers.read_recursive();
-        let (file, name) = self.draft(&self.path, pace)?.fill(self.group, head, state)?;
+        let replaced = self.newest_file().map_or(Ok(0), |file| file.file.size_bytes());
+        let limit = self.reserve.limit(&self.path, Some(replaced.unwrap_or(0)));
+        let draft = self.draft(&self.path, pace)?.within(limit);
+        let (file, name) = draft.fill(self.group, head, state)?;
         self.replace(file, name, pace)
     }
 
@@ -262,7 +273,7 @@ impl SnapshotStore {
         state: Option<FrozenState>,
     ) -> anyhow::Result<()> {
         let head = Head { backup_of: Some(self.group), ..head };
-        let (mut file, name) = self.draft(path, Pace::Background)?.fill(self.group, head, state)?;
+        let (mut file, name) = self.extra_draft(path)?.fill(self.group, head, state)?;
         name.rename(&mut file, path)
     }
 
@@ -288,6 +299,12 @@ impl SnapshotStore {
         set_aside::put(host, self.group, &self.path)
     }
 
+    /// Begins a file that replaces no snapshot.
+    fn extra_draft(&self, path: &Path) -> anyhow::Result<Draft> {
+        Ok(self.draft(path, Pace::Background)?.within(self.reserve.limit(path, None)))
+    }
+
+    /// Begins a file without a limit. The host has claimed the room of a leader's snapshot.
     fn draft(&self, path: &Path, pace: Pace) -> anyhow::Result<Draft> {
         anyhow::ensure!(!self.is_closed.load(SeqCst), "the member has ended");
         let pace = if self.is_paced { pace } else { Pace::Full };
@@ -333,7 +350,7 @@ impl SnapshotStore {
         let export = self.export.lock().clone();
         let (head, state) = export.context("the group is not open here")?()?;
         let _writer = self.writers.read_recursive();
-        Ok(self.draft(&self.path, Pace::Background)?.fill(self.group, head, Some(state))?.0)
+        Ok(self.extra_draft(&self.path)?.fill(self.group, head, Some(state))?.0)
     }
 }
 

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use quorate_host::{Host, SYSTEM_GROUP};
+use quorate_host::SYSTEM_GROUP;
 use quorate_raft::{EntryId, GroupId, Index};
 use quorate_vfs::Vfs;
 
 use super::restore::{self, FILE_PREFIX, RestoreOptions};
 use crate::{
+    process::Process,
     replicated::{Origin, Records},
     snapshot::{SnapshotFile, Stamp, set_aside},
 };
@@ -96,9 +97,10 @@ impl GroupBackup {
     }
 
     /// Copies it to `path`, as the first snapshot of a new timeline.
-    pub(crate) fn stage(&self, host: &Host, path: &Path) -> anyhow::Result<SnapshotFile> {
+    pub(crate) fn stage(&self, process: &Process, path: &Path) -> anyhow::Result<SnapshotFile> {
+        let Process { host, first, .. } = process;
         let now = restore::wall_time(host);
         let index = restore::base_index(self.last().index.0, RestoreOptions::lenient(), true, now)?;
-        restore::copy(&host.vfs, (&self.file, &self.path), path, Index(index))
+        restore::copy(&host.vfs, Some(&first.reserve), (&self.file, &self.path), path, Index(index))
     }
 }

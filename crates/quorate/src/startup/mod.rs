@@ -36,6 +36,7 @@ use crate::{
     log::LogReader,
     process::{Counters, Group, Process, ReplicaPhase, Router, Surroundings},
     replicated::{Replicated, SharedState},
+    reserve::Reserve,
     simulation::Sides,
     snapshot,
 };
@@ -169,7 +170,9 @@ pub(crate) fn open(
     let host = config.host(local.oldest_version);
     let observer = Arc::clone(&counters);
     let mut reader = LogReader::default();
-    let open_log = |vfs: &_, wal| crate::log::open(config, vfs, wal).map(|it| reader.share(it));
+    let reserve = &Reserve::new(&env.vfs, &config.data_dir, config.wal().segment_bytes);
+    let open_log =
+        |vfs: &_, wal| crate::log::open(config, vfs, wal).map(|it| reader.share(it, reserve));
     let mut opening =
         HostBuilder::open_with_log(host, identity, config.wal(), env, observer, open_log)?;
     // The host refuses it too, but by then the files of the real owner would be replaced.
@@ -181,6 +184,7 @@ pub(crate) fn open(
         ))
     );
     let host = Arc::clone(opening.host());
+    reserve.bind(&host);
     OldCopyGuard::of(&host).open(GuardSettings {
         name: config.me.to_string(),
         answering_version: None,
@@ -201,7 +205,8 @@ pub(crate) fn open(
     snapshot::tidy(&host, &ids)?;
     let mut groups = BTreeMap::new();
     let news = Arc::default();
-    let shared = Surroundings { host: &host, news: &news, reader: &reader, fence: &router.fence };
+    let fence = &router.fence;
+    let shared = Surroundings { host: &host, news: &news, reader: &reader, fence, reserve };
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
         let state = opening.open_bare_state(id, config.uses_redb)?;

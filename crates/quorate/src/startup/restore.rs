@@ -23,6 +23,7 @@ use super::LocalFile;
 use crate::{
     Config, FatalKind, command,
     replicated::{Records, library_state},
+    reserve::Reserve,
     snapshot::{self, Draft, Head, Pace, SnapshotFile, Stamp},
 };
 
@@ -232,9 +233,10 @@ pub(super) fn base_index(
     Ok(micros(began))
 }
 
-/// Copies a backup to `path`, as a snapshot at `index`.
+/// Copies a backup to `path`, as a snapshot at `index`. A running member has a `reserve`.
 pub(super) fn copy(
     vfs: &Arc<dyn Vfs>,
+    reserve: Option<&Arc<Reserve>>,
     (file, source): (&SnapshotFile, &Path),
     path: &Path,
     index: Index,
@@ -243,6 +245,9 @@ pub(super) fn copy(
         vfs.create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
     }
     let mut draft = Draft::create(vfs, path, Pace::Full, Arc::default())?;
+    if let Some(reserve) = reserve {
+        draft = draft.within(reserve.limit(path, None));
+    }
     file.read_state(|from| Ok(io::copy(from, &mut draft).map(drop)?))
         .with_context(|| format!("copy {} to {}", source.display(), path.display()))?;
     // A state that had applied nothing has term 0, which no entry can have.
@@ -293,7 +298,7 @@ pub(crate) fn restore(
         let path = snapshot::path(dir, identity.me, group);
         let keeps = |id| files.contains_key(&GroupId(id));
         file.head.library = library_state::for_restore(&file.head.library, keeps)?.into();
-        groups.push((group, copy(&vfs, (&file, source), &path, index)?.head.applied));
+        groups.push((group, copy(&vfs, None, (&file, source), &path, index)?.head.applied));
     }
     let local = LocalFile {
         id: config.me,
@@ -324,7 +329,7 @@ mod tests {
         let draft = Draft::create(&vfs, &path, Pace::Full, Arc::default()).unwrap();
         let installed = Some(quorate_raft::Membership::of_voters([quorate_raft::NodeId(1)]));
         let (file, _name) = draft.finish(Head { installed, ..Head::default() }, true).unwrap();
-        assert_eq!(copy(&vfs, (&file, &path), &path, Index(9)).unwrap().last().term, Term(1));
+        assert_eq!(copy(&vfs, None, (&file, &path), &path, Index(9)).unwrap().last().term, Term(1));
         assert_eq!(open(&path).unwrap().head.installed, None);
     }
 

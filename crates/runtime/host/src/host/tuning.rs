@@ -50,6 +50,16 @@ impl Host {
         self.snapshot_env.kept_free_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// The bytes that a snapshot must [leave free](Self::keep_free_of_snapshots).
+    pub fn bytes_kept_free(&self) -> u64 {
+        self.snapshot_env.kept_free_bytes.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// The bytes of the disk that complete snapshots still need for their installs.
+    pub fn snapshot_bytes_claimed(&self) -> u64 {
+        self.snapshot_env.claimed_bytes.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The newest tuning's [`HostTuning::checkpoint_interval`].
     pub(crate) fn tuned_checkpoint_interval(&self) -> Option<Duration> {
         self.tuning.lock().checkpoint_interval

@@ -16,10 +16,19 @@ pub type OpenLog = (Box<dyn HostLog>, BTreeMap<GroupId, GroupLog<EntryMeta>>);
 pub trait HostLog: LogStore + fmt::Debug {
     /// The bytes written since it was opened.
     fn written_bytes(&self) -> u64;
+
+    /// The bytes that it can write without taking more of the disk, if it knows.
+    fn unused_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 impl HostLog for Wal {
     fn written_bytes(&self) -> u64 {
         self.stats().written_bytes
+    }
+
+    fn unused_bytes(&self) -> Option<u64> {
+        Some(self.unused_bytes())
     }
 }

@@ -138,6 +138,7 @@ impl HostBuilder {
             chunk_bytes: config.snapshot_chunk_bytes,
             bytes_per_second: config.snapshot_bytes_per_second,
             kept_free_bytes: 0.into(),
+            claimed_bytes: Arc::default(),
             transferring: Mutex::default(),
             idleness: Arc::clone(&idleness),
             buffered_bytes: Arc::default(),

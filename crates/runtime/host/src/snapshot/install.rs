@@ -29,7 +29,7 @@ pub(crate) fn install(
     mut old: Box<dyn Engine>,
     replica: &impl Owner,
 ) -> anyhow::Result<Installed> {
-    let ReceivedSnapshot { file, base } = arrived;
+    let ReceivedSnapshot { file, base, claim: _claim } = arrived;
     if dir.install_files(&file, &mut *old).context("install a snapshot")? {
         return Ok((old, None));
     }

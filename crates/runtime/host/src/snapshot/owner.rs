@@ -57,6 +57,8 @@ pub(crate) struct SnapshotEnv {
     pub(crate) bytes_per_second: u64,
     /// The bytes of the disk that a received snapshot must leave free; zero is no limit.
     pub(crate) kept_free_bytes: AtomicU64,
+    /// The bytes that complete snapshots still need for their installs.
+    pub(crate) claimed_bytes: Arc<AtomicU64>,
     /// The groups with a transfer in either direction.
     pub(crate) transferring: Mutex<BTreeSet<GroupId>>,
     pub(crate) idleness: Arc<Idleness>,

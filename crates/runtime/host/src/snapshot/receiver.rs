@@ -20,7 +20,10 @@
 //! legal. The complete file must end at the entry that the chunks announced: the node decides by
 //! that entry, and the log continues after it.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -80,6 +83,20 @@ pub(crate) struct ReceivedSnapshot {
     pub(crate) file: IncomingSnapshot,
     /// The state that supplies the omitted pieces.
     pub(crate) base: Option<Base>,
+    pub(crate) claim: Option<RoomClaim>,
+}
+
+/// A guard that keeps other snapshots out of the room that an install needs.
+#[derive(Debug)]
+pub(crate) struct RoomClaim {
+    all: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl Drop for RoomClaim {
+    fn drop(&mut self) {
+        self.all.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 /// A chunk as it came from a peer.
@@ -247,31 +264,27 @@ impl Receiver {
             }
             self.discard();
         }
+        self.claim_room(replica).inspect_err(|_| self.discard())?;
         outcome.map(Some)
     }
 
     /// Checks that the disk can take the state that the snapshot holds. A member that runs out of
     /// space while it installs one ends, and does so again after each start.
     fn check_room(&self, replica: &impl Owner) -> anyhow::Result<()> {
-        let kept = replica.env().kept_free_bytes.load(Relaxed);
-        let (Self::Receiving { head, file, .. }, 1..) = (self, kept) else { return Ok(()) };
-        // Table files become the state as they are, and pairs are written once more.
-        let needed = file.missing_file_bytes().unwrap_or_else(|| stated_bytes(file));
-        let needed = needed.saturating_add(kept);
-        let free = replica.env().vfs.free_bytes(file.path()).unwrap_or(u64::MAX);
-        if free < needed {
-            let why = format!("installing it needs {needed} bytes, and the disk has {free}");
-            *replica.snapshots().lack_of_room.lock() =
-                Some((head.snapshot.last.index, why.clone()));
-            // Either form may be the smaller one, so they take turns until one fits.
-            replica.snapshots().lacks_room_for_files.store(file.is_files(), Relaxed);
-            anyhow::bail!("{why}: give it more space");
-        }
-        // Before the file's head has arrived, the size is not known.
-        if file.head().is_some() {
-            *replica.snapshots().lack_of_room.lock() = None;
-        }
-        Ok(())
+        let Self::Receiving { head, file, .. } = self else { return Ok(()) };
+        let claimed = replica.env().claimed_bytes.load(Relaxed);
+        check_fit(replica, file, &head.snapshot, claimed)
+    }
+
+    /// Claims the room for the install of a complete snapshot. Those of other groups may have
+    /// become complete since the last check.
+    fn claim_room(&mut self, replica: &impl Owner) -> anyhow::Result<()> {
+        let Self::Ready { snapshot, arrived } = self else { return Ok(()) };
+        let all = Arc::clone(&replica.env().claimed_bytes);
+        let bytes = install_bytes(&arrived.file);
+        let others = all.fetch_add(bytes, Relaxed);
+        arrived.claim = Some(RoomClaim { all, bytes });
+        if others == 0 { Ok(()) } else { check_fit(replica, &arrived.file, snapshot, others) }
     }
 
     /// Checks the size so far, and a complete snapshot's content, if the sender is not trusted.
@@ -284,7 +297,7 @@ impl Receiver {
                 anyhow::ensure!(bytes <= most, "it has {bytes} bytes, and the quota allows {most}");
                 Ok(())
             }
-            Self::Ready { snapshot, arrived: ReceivedSnapshot { file, base } } => {
+            Self::Ready { snapshot, arrived: ReceivedSnapshot { file, base, .. } } => {
                 screen.check_snapshot(file.path(), base.as_ref(), snapshot.last)
             }
             Self::Nothing | Self::Installing => Ok(()),
@@ -364,14 +377,44 @@ impl Receiver {
                     std::mem::take(self)
                 {
                     counted.done();
-                    let arrived =
-                        ReceivedSnapshot { file, base: base_scan.and_then(BaseScan::into_base) };
+                    let base = base_scan.and_then(BaseScan::into_base);
+                    let arrived = ReceivedSnapshot { file, base, claim: None };
                     *self = Self::Ready { snapshot: head.snapshot, arrived };
                 }
                 Ok(SnapshotProgress::Done)
             }
         }
     }
+}
+
+/// The bytes that an install adds. Table files become the state as they are, and pairs are written
+/// once more.
+fn install_bytes(file: &IncomingSnapshot) -> u64 {
+    file.missing_file_bytes().unwrap_or_else(|| stated_bytes(file))
+}
+
+/// Checks that the disk has room for the install of `file`, beside the `claimed` bytes of others.
+fn check_fit(
+    replica: &impl Owner,
+    file: &IncomingSnapshot,
+    snapshot: &SnapshotMeta,
+    claimed: u64,
+) -> anyhow::Result<()> {
+    let kept @ 1.. = replica.env().kept_free_bytes.load(Relaxed) else { return Ok(()) };
+    let needed = install_bytes(file).saturating_add(kept).saturating_add(claimed);
+    let free = replica.env().vfs.free_bytes(file.path()).unwrap_or(u64::MAX);
+    if free < needed {
+        let why = format!("installing it needs {needed} bytes, and the disk has {free}");
+        *replica.snapshots().lack_of_room.lock() = Some((snapshot.last.index, why.clone()));
+        // Either form may be the smaller one, so they take turns until one fits.
+        replica.snapshots().lacks_room_for_files.store(file.is_files(), Relaxed);
+        anyhow::bail!("{why}: give it more space");
+    }
+    // Before the file's head has arrived, the size is not known.
+    if file.head().is_some() {
+        *replica.snapshots().lack_of_room.lock() = None;
+    }
+    Ok(())
 }
 
 /// Lets the sender send table files if the `own` state would save it little. An untrusted sender
@@ -406,7 +449,7 @@ fn check_end(file: &IncomingSnapshot, told: &SnapshotMeta) -> anyhow::Result<()>
 
 #[cfg(test)]
 mod tests {
-    use std::{path::Path, sync::Arc};
+    use std::path::Path;
 
     use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table};
     use quorate_raft::{EntryId, Index};
