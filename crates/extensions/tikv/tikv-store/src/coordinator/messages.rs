@@ -132,6 +132,10 @@ impl RegionStore {
             if let Some(replica) = self.replicas.get(group.into()) {
                 if matches!(message, Message::TimeoutNow { .. }) {
                     self.requests.successors.insert(replica.region(), to);
+                } else if matches!(message, Message::RequestVote { pre_vote: true, .. })
+                    && self.upkeep.commit_watch.has_resigned(replica.region())
+                {
+                    return;
                 }
                 let message =
                     message.map_entries(|all| all.into_iter().map(WireEntry::from).collect());

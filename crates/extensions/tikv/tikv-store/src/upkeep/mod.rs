@@ -51,7 +51,7 @@ pub(crate) struct Upkeep {
     reclaims: space::ReclaimPace,
     full: room::FullStores,
     log_watch: hung_log::LogWatch,
-    commit_watch: slow_commits::CommitWatch,
+    pub(crate) commit_watch: slow_commits::CommitWatch,
     pub(crate) congestion: congestion::Congestion,
     next_tick: Mono,
     next_sweep: Mono,

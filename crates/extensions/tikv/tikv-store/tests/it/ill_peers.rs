@@ -7,7 +7,7 @@ use quorate_tikv_store::{RegionError, RegionOrder, describe_packet};
 
 use crate::{
     damage::{damaged_at, unreadable},
-    rig::{Rig, STEP, place, put_command, route},
+    rig::{Rig, place, put_command, route},
 };
 
 fn led_by_store_1(boundaries: &[String]) -> Rig {
@@ -20,32 +20,59 @@ fn led_by_store_1(boundaries: &[String]) -> Rig {
     rig
 }
 
-/// Whether store 1 still leads after three seconds of writes, of which one append reaches each
-/// follower in every `gap_steps`.
-fn keeps_leader_at(gap_steps: usize) -> bool {
+/// The leader's store and its further terms, after a write of `bytes` whose appends have not
+/// arrived for `millis`.
+fn after_late_append(voters: &[u32], bytes: usize, millis: u128) -> (u32, u64) {
     let mut rig = led_by_store_1(&[]);
+    rig.move_to(2, voters);
     let (handle, status) = rig.leader(2);
     rig.withholds = Some(|from, _, text| from == 1 && text.contains("AppendEntries {"));
-    for step in 1..600 {
-        if step % 4 == 0 {
-            handle.write(route(&status), &put_command("a", "1"), drop);
-        }
-        rig.step(STEP);
-        for to in [2, 3].into_iter().filter(|_| step % gap_steps == 0) {
-            if let Some(at) = rig.withheld.iter().position(|it| it.1 == to) {
-                let (from, _, packet) = rig.withheld.remove(at);
-                rig.handle(to).receive(StoreId(from), packet);
-            }
-        }
-    }
-    rig.leader(2).1.term == status.term
+    handle.write(route(&status), &put_command("a", &"x".repeat(bytes)), drop);
+    rig.run(millis);
+    let leader = rig.leader(2).1;
+    (leader.replica.store().0, leader.term.0 - status.term.0)
 }
 
 #[test]
-fn leader_hands_over_if_its_appends_queue_but_not_for_one_that_takes_long() {
-    assert!(keeps_leader_at(1));
-    assert!(!keeps_leader_at(16));
-    assert!(keeps_leader_at(1_000));
+fn leader_whose_appends_queue_hands_over() {
+    assert_eq!(after_late_append(&[1, 2, 3], 1, 550), (1, 0));
+    assert_eq!(after_late_append(&[1, 2, 3], 1, 900), (3, 1));
+}
+
+#[test]
+fn leader_waits_for_a_large_entry_and_for_a_voter_that_needs_its_vote() {
+    assert_eq!(after_late_append(&[1, 2, 3], 100 << 10, 3_000), (1, 0));
+    assert_eq!(after_late_append(&[1, 2], 1, 3_000), (1, 0));
+}
+
+#[test]
+fn leader_stays_if_its_heir_would_need_a_store_that_is_down() {
+    let mut rig = led_by_store_1(&[]);
+    let (handle, status) = rig.leader(2);
+    rig.stop(3);
+    rig.withholds = Some(|from, _, text| from == 1 && text.contains("AppendEntries {"));
+    handle.write(route(&status), &put_command("a", "1"), drop);
+    rig.run(3_000);
+    assert_eq!(rig.leader(2).1.term, status.term);
+}
+
+#[test]
+fn leader_that_has_resigned_stands_again_only_if_no_other_wins() {
+    let mut rig = led_by_store_1(&[]);
+    let (handle, status) = rig.leader(2);
+    rig.withholds = Some(|from, to, text| {
+        (from == 1 && text.contains("AppendEntries {"))
+            || (from != 1 && to != 1 && text.contains("Vote"))
+    });
+    handle.write(route(&status), &put_command("a", "1"), drop);
+    let leads = |rig: &Rig| {
+        let mut own = rig.running[&1].store.replicas().map(|it| it.status);
+        own.any(|it| it.descriptor.id == RegionId(2) && it.leads())
+    };
+    rig.until(|rig| (!leads(rig)).then_some(()));
+    rig.run(550);
+    assert!(!leads(&rig));
+    rig.until(|rig| leads(rig).then_some(()));
 }
 
 #[test]

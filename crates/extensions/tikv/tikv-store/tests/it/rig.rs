@@ -96,9 +96,8 @@ pub(crate) struct Rig {
     pub(crate) running: BTreeMap<u32, Running>,
     /// This store gets no packet, and the others get only `Alive` from it.
     pub(crate) muted: Option<u32>,
-    /// Whether a packet with this sender, receiver and text goes to `withheld`.
+    /// Whether a packet with this sender, receiver and text never arrives.
     pub(crate) withholds: Option<fn(u32, u32, &str) -> bool>,
-    pub(crate) withheld: Vec<(u32, u32, Bytes)>,
     /// No job runs, as on disks that are very slow.
     pub(crate) holds_jobs: bool,
     /// The packets of the last step.
@@ -151,7 +150,6 @@ impl Rig {
             ),
             muted: None,
             withholds: None,
-            withheld: Vec::new(),
             holds_jobs: false,
             starts: 0,
         }
@@ -208,8 +206,9 @@ impl Rig {
             for (to, packet) in running.ports.packets.lock().drain(..) {
                 let is_muted = [Some(*from), Some(to.0)].contains(&self.muted);
                 if self.withholds.is_some_and(|it| it(*from, to.0, &describe_packet(&packet))) {
-                    self.withheld.push((*from, to.0, packet));
-                } else if let Some(receiver) = self.running.get(&to.0).filter(|_| !is_muted) {
+                    continue;
+                }
+                if let Some(receiver) = self.running.get(&to.0).filter(|_| !is_muted) {
                     self.delivered.push(packet.clone());
                     if let Some(recorded) = &mut self.recorded {
                         recorded.push((*from, to.0, packet.clone()));

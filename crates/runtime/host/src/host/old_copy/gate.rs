@@ -55,4 +55,14 @@ mod tests {
         assert_eq!((firsts, held.since), (1, Some(Mono(0))));
         assert_eq!(held.messages.len() as u64, HELD_BYTES_MAX / HELD_MESSAGE_BYTES);
     }
+
+    #[test]
+    fn held_message_is_charged_for_its_content() {
+        let mut held = Held::default();
+        let body = bytes::Bytes::from(vec![0; 1 << 20]);
+        for id in 0..8 {
+            held.push(Mono(0), PeerMessage::ServiceRequest { id, body: body.clone() });
+        }
+        assert_eq!(held.messages.len(), 3);
+    }
 }

@@ -285,3 +285,47 @@ fn damaged_file_is_refused_or_counts_as_none() {
     assert!(Guarded::off(&vfs).guard.open(strict).unwrap_err().is::<DataDirError>());
     assert_eq!(Some(Guarded::start(&vfs, 2).shown()), starts(&[2]).pop());
 }
+
+#[test]
+fn peer_step_is_stored_without_a_write_of_the_own_log() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::start(&vfs, 1);
+    let mut peer = starts(&[7]);
+    one.hear(peer.clone(), None);
+    one.run_jobs();
+    peer[0].step += 1;
+    one.hear(peer.clone(), None);
+    one.guard.state().log_was_synced.store(false, Relaxed);
+    one.tick_after(STEP);
+    one.run_jobs();
+    drop(one);
+    let one = Guarded::start(&vfs, 2);
+    one.guard.send_statement(TWO, false);
+    assert_eq!(one.said().pop().unwrap().known, peer.pop());
+}
+
+#[test]
+fn generations_belong_to_their_cluster_member_and_directory() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::start(&vfs, 1);
+    let host = &one.process.host;
+    let owner = [host.identity.cluster_id, host.identity.me.0, host.peer_info().directory.0];
+    let stored = Generations::read(&vfs, &host.config.data_dir, owner).unwrap();
+    assert_eq!(stored.own, [one.shown()]);
+}
+
+#[test]
+fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
+    for writes_in_jobs in [true, false] {
+        let vfs = MemoryVfs::new();
+        let mut one = Guarded::off(&vfs);
+        one.guard.open(GuardSettings { writes_in_jobs, ..settings() }).unwrap();
+        one.guard.count_start(1).unwrap();
+        let calls = vfs.counts();
+        one.guard.note_shortened_log(SYSTEM_GROUP);
+        assert_eq!(vfs.counts(), calls);
+        one.tick_after(Duration::ZERO);
+        one.run_jobs();
+        assert!(one.end().unwrap().is_stored);
+    }
+}
