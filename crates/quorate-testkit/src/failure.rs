@@ -11,7 +11,7 @@ pub enum Promise {
     /// not, look for a clock, random numbers, or the iteration order of a `HashMap`.
     Deterministic,
     /// Restoring a snapshot reproduces the original state: it gives the same snapshot, and the same
-    /// answers to later commands.
+    /// answers to later commands. A typed state must also pass a member's read-back.
     RoundTrip,
     /// Answers and reads match a single state machine that executes the operations in sequence,
     /// each between its request and its reply.

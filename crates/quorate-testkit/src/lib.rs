@@ -60,6 +60,9 @@
 //! their commands in sessions. An on-disk state machine goes through [`Workload::after_crash`] at
 //! each crash.
 //!
+//! A state with `type Snapshot = Self` is written and read back after every command, as a member
+//! does for each snapshot. A state that a member would refuse breaks [`Promise::RoundTrip`].
+//!
 //! With [`Simulation::groups`] the cluster has further groups, which the library opens through its
 //! factory. The operator moves them, also while they still move, discards the replicas that they
 //! leave, and removes groups and their members. Each group's history is checked by itself, so a
@@ -87,6 +90,10 @@
 //! contradicts it. It misses a dependency on something that is constant during a test, such as the
 //! host name, and usually on a clock that is read in whole seconds. Disks fail only by losing their
 //! unsynced writes, or all data. A call without a [`crash_point`] is never interrupted.
+//!
+//! It compares states by the bytes of their snapshots. So it reports a `HashMap` in a typed state,
+//! although a member accepts one. It sees a field that serde skips only through its effect on
+//! later answers and snapshots, or if [`Workload::read`] shows it.
 
 #![allow(unexpected_cfgs, reason = "only the listing of promised items sets `quorate_api`")]
 
@@ -111,6 +118,7 @@ mod random;
 mod recorder;
 mod sessions;
 mod simulation;
+mod snapshots;
 mod story;
 mod test;
 mod workload;

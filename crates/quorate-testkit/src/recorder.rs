@@ -9,7 +9,9 @@ use std::{
 };
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use quorate::{AnswerCodec, BoxError, FrozenState, StateMachine};
+use quorate::{AnswerCodec, BoxError, FrozenState, StateMachine, simulation::snapshot_bytes};
+
+use crate::snapshots;
 
 /// One change of a member's state.
 #[derive(Debug)]
@@ -104,7 +106,8 @@ impl<M: StateMachine> Recorder<M> {
     }
 
     fn note(&mut self, index: u64, what: What<M::Answer>, has_snapshot: bool) {
-        let snapshot = has_snapshot.then(|| self.machine().snapshot());
+        // The checker meets the same failure in its own state machine, and reports it.
+        let snapshot = has_snapshot.then(|| snapshots::of(&*self.machine()).ok()).flatten();
         let before = std::mem::replace(&mut self.state.lock().index, index);
         let Self { member, restored, .. } = *self;
         self.records.lock().push(Record { member, before, index, restored, what, snapshot });
@@ -171,7 +174,7 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Recorder<M> {
         let index = self.state.lock().index;
         Ok(FrozenState::new(move |to| {
             to.write_all(&index.to_le_bytes())?;
-            frozen.write_to(to)
+            Ok(to.write_all(&snapshot_bytes(frozen)?)?)
         }))
     }
 

@@ -9,6 +9,8 @@ mod batches;
 mod log_storage;
 #[path = "machines/streaming.rs"]
 mod streaming;
+#[path = "machines/typed.rs"]
+mod typed;
 
 use std::{
     collections::HashMap,

@@ -8,10 +8,14 @@
 //! The first argument is the state's size in MiB. There is one member by default; all run in this
 //! process, and write their snapshots at the same time under `TMPDIR`. Memory is read from Linux's
 //! `/proc`.
+//!
+//! With `typed` in place of `MEMBERS`, one member has a state with `type Snapshot = Self`. With
+//! `unchecked` it writes that state without reading it back, so the difference is the check's cost.
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     io::Read,
     sync::Arc,
@@ -84,6 +88,60 @@ impl Machine for Blocks {
     }
 }
 
+/// Records that take about 256 bytes each in a snapshot.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Accounts(BTreeMap<usize, Account>);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Account {
+    owner: String,
+    balance: u64,
+    is_open: bool,
+    note: String,
+}
+
+impl Machine for Accounts {
+    type Command = Command;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = Self;
+
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<()>, BoxError> {
+        Ok(batch.map(|balance, command| {
+            let count = if matches!(command, Command::Grow) { BLOCK_BYTES / 256 } else { 0 };
+            for id in self.0.len()..self.0.len() + count {
+                let owner = format!("{id:020}");
+                self.0
+                    .insert(id, Account { note: owner.repeat(10), owner, balance, is_open: true });
+            }
+        }))
+    }
+}
+
+/// The same state as a stream, which the library cannot read back.
+#[derive(Default)]
+struct Unchecked(Accounts);
+
+impl Machine for Unchecked {
+    type Command = Command;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
+
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<()>, BoxError> {
+        self.0.apply(batch)
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        let frozen = self.0.snapshot()?;
+        Ok(FrozenState::new(move |to| frozen.write_to(to)))
+    }
+
+    fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
+        self.0.restore(from, position)
+    }
+}
+
 /// A line of `/proc/self/status`, in MiB.
 fn memory(name: &str) -> Result<u64, BoxError> {
     let status = fs::read_to_string("/proc/self/status")?;
@@ -92,9 +150,9 @@ fn memory(name: &str) -> Result<u64, BoxError> {
 }
 
 /// Proposes commands of 128 bytes, one at a time, and prints their latency. Returns its p99.
-async fn measure(
+async fn measure<M: Machine<Command = Command>>(
     name: &str,
-    member: &Replica<Blocks>,
+    member: &Replica<M>,
     is_over: impl Fn() -> bool,
 ) -> Result<Duration, BoxError> {
     let mut times = Vec::new();
@@ -116,10 +174,38 @@ async fn measure(
     Ok(p99)
 }
 
+/// Measures one snapshot of `size` MiB at a lone member.
+async fn measure_alone<M: Machine<Command = Command>>(state: M, size: u64) -> Result<(), BoxError> {
+    let directory = tempfile::tempdir()?;
+    let config = Config::founder(directory.path(), 1, [(1, "127.0.0.1:0")])
+        .snapshot_count(1 << 40)
+        .request_timeout(Duration::from_mins(10));
+    let member = config.open(Start::Found, state).await?;
+    for _ in 0..size {
+        member.propose(&Command::Grow).await?;
+    }
+    let began = Instant::now();
+    measure("usual", &member, || began.elapsed() >= USUAL).await?;
+    let before = memory("VmRSS")?;
+    let handle = member.clone();
+    let snapshot = tokio::spawn(async move { handle.take_snapshot().await });
+    measure("during the snapshot", &member, || snapshot.is_finished()).await?;
+    snapshot.await??;
+    let bytes = member.metrics().into_iter().find(|it| it.name == "quorate_snapshot_bytes");
+    println!("the snapshot has {} bytes", bytes.map_or(0.0, |metric| metric.value));
+    println!("memory rises from {before} MiB to a peak of {} MiB", memory("VmHWM")?);
+    Ok(())
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), BoxError> {
     let argument = |place| env::args().nth(place).map(|text| text.parse::<u64>()).transpose();
     let size = argument(1)?.ok_or("snapshot_cost MIB [MEMBERS [PORT]]")?;
+    match env::args().nth(2).as_deref() {
+        Some("typed") => return measure_alone(Accounts::default(), size).await,
+        Some("unchecked") => return measure_alone(Unchecked::default(), size).await,
+        _ => {}
+    }
     let count = argument(2)?.unwrap_or(1);
     let port = argument(3)?.unwrap_or(7130);
     let directory = tempfile::tempdir()?;

@@ -9,7 +9,8 @@ use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
 use crate::{
-    Config, Member, StateMachine,
+    Config, FrozenState, Member, StateMachine,
+    machine::{Form, Unreadable},
     process::Roster,
     replicated::Replicated,
     startup::{self, Opened},
@@ -35,6 +36,25 @@ impl<M: StateMachine> fmt::Debug for Sides<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sides").field("replica", &self.replica).finish_non_exhaustive()
     }
+}
+
+/// The bytes that an upgraded member writes for `state`, once it has read them back.
+pub fn snapshot_bytes(state: FrozenState) -> anyhow::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let Some(typed) = state.typed() else {
+        return state.write_to(&mut bytes).map(|()| bytes).map_err(|error| anyhow::anyhow!(error));
+    };
+    Form::first_readable(Form::CURRENT, |form| {
+        bytes.clear();
+        typed.write(form, &mut bytes).map_err(|error| anyhow::anyhow!(error))?;
+        Ok(typed.read_back(&mut &*bytes)?)
+    })?;
+    Ok(bytes)
+}
+
+/// Whether [`snapshot_bytes`] failed because the state does not read back.
+pub fn is_unreadable(error: &anyhow::Error) -> bool {
+    Unreadable::caused(error)
 }
 
 /// Recovers a member without threads. `None`: it has an empty directory, and must join, but none of

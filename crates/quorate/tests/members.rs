@@ -40,6 +40,8 @@ mod snapshots;
 mod sqlite;
 #[path = "members/transports.rs"]
 mod transports;
+#[path = "members/typed_states/mod.rs"]
+mod typed_states;
 #[path = "members/watching.rs"]
 mod watching;
 

@@ -20,6 +20,7 @@ use crate::{
     evidence::{difference, state_difference},
     failure::{Breach, Promise},
     recorder::{Record, Records, Told, What},
+    snapshots,
 };
 
 /// A command in the log, with the reference state machine's answer and snapshot.
@@ -112,8 +113,9 @@ impl<'a, T: Test> Judge<'a, T> {
     pub(crate) fn reopened(&self, who: &str, machine: &T::Machine) -> Result<u64, Breach> {
         let Some(applied) = machine.applied_on_disk() else { return Ok(0) };
         let entry = self.log.iter().rfind(|entry| entry.index <= applied);
-        let right = entry.map_or_else(|| self.test.machine().snapshot(), |it| it.snapshot.clone());
-        let found = machine.snapshot();
+        let right = entry
+            .map_or_else(|| snapshots::of(&self.test.machine()), |it| Ok(it.snapshot.clone()))?;
+        let found = snapshots::of(machine)?;
         if found != right {
             let place = format!("{who}, and reports index {applied}");
             let evidence = state_difference(&place, ("its state", &found), ("the log's", &right));
@@ -212,10 +214,7 @@ impl<'a, T: Test> Judge<'a, T> {
         let frozen = (index % 2 == 1).then(|| self.plain.freeze_state());
         let answer = self.plain.apply(index, command);
         if let Some((frozen, before)) = frozen.zip(self.log.last()) {
-            let mut written = Vec::new();
-            frozen.and_then(|frozen| frozen.write_to(&mut written)).map_err(|error| {
-                Breach::new(Promise::Survives, format!("A snapshot fails: {error}"))
-            })?;
+            let written = snapshots::write(frozen)?;
             if written != before.snapshot {
                 let place = format!("frozen after index {}, written after {index}", before.index);
                 let evidence =
@@ -226,7 +225,7 @@ impl<'a, T: Test> Judge<'a, T> {
                 ));
             }
         }
-        let snapshot = self.plain.snapshot();
+        let snapshot = snapshots::of(&self.plain)?;
         self.log.push(Entry { index, proposal, command: command.to_vec(), answer, snapshot });
         Ok(())
     }
@@ -239,7 +238,7 @@ impl<'a, T: Test> Judge<'a, T> {
         if self.follows > 0 {
             self.follows -= 1;
             let answer = self.restored.apply(*index, command);
-            let snapshot = self.restored.snapshot();
+            let snapshot = snapshots::of(&self.restored)?;
             let who = "a machine that restored a snapshot";
             compare(Promise::RoundTrip, &place, who, &answer, Some(&snapshot), entry)?;
         }
@@ -262,11 +261,21 @@ impl<'a, T: Test> Judge<'a, T> {
         if is_new {
             self.restored = self.test.machine();
         }
-        self.restored.restore(&newest.snapshot);
+        self.restored
+            .restore_from(newest.index, &mut &*newest.snapshot)
+            .map_err(|error| Breach::new(Promise::Survives, format!("A restore fails: {error}")))?;
         self.follows = self.random.within(1, 10);
         let who = if is_new { "a new machine" } else { "a lagging machine" };
         let place = format!("{who} restored a snapshot of index {}", newest.index);
-        same_snapshot(&place, &newest.snapshot, &self.restored.snapshot())
+        same_snapshot(&place, &newest.snapshot, &snapshots::of(&self.restored)?)?;
+        // Only a read may show a field that the snapshot leaves out.
+        let [found, right] =
+            [&self.restored, &self.plain].map(|it| self.test.read(it, &mut self.random.clone()));
+        if found != right {
+            let evidence = difference(&place, ("it reads", &found), ("the original", &right));
+            return Err(Breach::new(Promise::RoundTrip, evidence));
+        }
+        Ok(())
     }
 
     /// Checks the answer to a proposal that was made when `floor` was the newest acknowledged

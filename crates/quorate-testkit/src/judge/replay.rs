@@ -8,6 +8,7 @@ use crate::{
     Test,
     crash_point::crash_at,
     failure::{Breach, Promise},
+    snapshots,
 };
 
 /// The largest batch of a replay.
@@ -52,7 +53,7 @@ impl<T: Test> Judge<'_, T> {
                     return Err(failed(&place)(format!("it got {} answers", answers.len()).into()));
                 }
                 let who = "a machine that applies batches";
-                let state = machine.snapshot();
+                let state = snapshots::of(&machine)?;
                 for (entry, answer) in entries.iter().zip(&answers) {
                     let state = (entry.index == last.index).then_some(&*state);
                     compare(Promise::Deterministic, &place, who, answer, state, entry)?;
@@ -88,7 +89,7 @@ impl<T: Test> Judge<'_, T> {
             let place =
                 format!("a `restore` that is repeated after a crash at point {}", point + 1);
             restore(&mut machine).map_err(failed(&place))?;
-            same_snapshot(&place, &last.snapshot, &machine.snapshot())?;
+            same_snapshot(&place, &last.snapshot, &snapshots::of(&machine)?)?;
         }
         Ok(())
     }

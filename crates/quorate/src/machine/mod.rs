@@ -8,6 +8,7 @@ mod hosted;
 #[cfg(feature = "serde")]
 mod message_pack;
 mod snapshot;
+mod typed_state;
 mod witness;
 
 use std::io::Read;
@@ -28,6 +29,7 @@ pub(crate) use self::{
     codec::{Encoded, decode_command, encode_command},
     driven::unstreamed,
     snapshot::{Provided, TooDeep, discard},
+    typed_state::{Form, TypedState, Unreadable},
 };
 
 pub(crate) const DEFAULT_BATCH_COMMANDS: usize = 256;
@@ -89,8 +91,9 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// The encoding of both: `MessagePack` for serde's types, [`RawBytes`], or a [`Codec`] of yours.
     type Codec: Codec<Self::Command> + Codec<Self::Answer>;
     /// The form of a snapshot. With `Self` it is a clone of the state, which another thread writes
-    /// as `MessagePack`. With [`FrozenState`] a program that starts the state machine builds only
-    /// if it has its own [`snapshot`](Self::snapshot) and [`restore`](Self::restore).
+    /// as `MessagePack` with field names, reads back and compares. If it does not come back the
+    /// same, the log is kept. With [`FrozenState`] a program that starts the state machine builds
+    /// only if it has its own [`snapshot`](Self::snapshot) and [`restore`](Self::restore).
     type Snapshot: SnapshotOf<Self>;
 
     /// The most commands in a batch; 256 by default. They are answered together, and reads wait for

@@ -6,13 +6,19 @@ use std::{
 };
 
 #[cfg(feature = "serde")]
-use super::message_pack::Survey;
-use super::{BoxError, StateMachine};
+use super::message_pack::{Cloned, Survey};
+use super::{BoxError, Form, StateMachine, TypedState};
 
 type WriteState = dyn FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send;
 
 /// A point-in-time view of the state, which another thread writes while commands are applied.
-pub struct FrozenState(Box<WriteState>);
+pub struct FrozenState(Content);
+
+enum Content {
+    Stream(Box<WriteState>),
+    #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only serde makes one"))]
+    Typed(Box<dyn TypedState>),
+}
 
 impl FrozenState {
     /// `write` writes the state to a buffered stream. Later commands must not change what it
@@ -20,15 +26,27 @@ impl FrozenState {
     pub fn new(
         write: impl FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send + 'static,
     ) -> Self {
-        Self(Box::new(write))
+        Self(Content::Stream(Box::new(write)))
     }
 
-    /// Writes the state.
+    /// Writes the state. That of `type Snapshot = Self` has its fields by position, as in every
+    /// release, and is not read back. Members hash these bytes to compare their states.
     ///
     /// # Errors
     /// Those of the function given to [`new`](Self::new).
     pub fn write_to(self, to: &mut dyn Write) -> Result<(), BoxError> {
-        (self.0)(to)
+        match self.0 {
+            Content::Stream(write) => write(to),
+            Content::Typed(state) => state.write(Form::Positional, to),
+        }
+    }
+
+    /// The state, if the library knows its type and so can read it back.
+    pub(crate) fn typed(&self) -> Option<&dyn TypedState> {
+        match &self.0 {
+            Content::Stream(_) => None,
+            Content::Typed(state) => Some(&**state),
+        }
     }
 }
 
@@ -146,11 +164,11 @@ impl<M: Clone + serde::Serialize + serde::de::DeserializeOwned + Send + 'static>
     const EXISTS: bool = true;
 
     fn freeze(machine: &M) -> Result<FrozenState, BoxError> {
-        // The survey comes first, since a clone would recurse without a limit.
-        let surveyed = Survey::of(machine).map(|survey| (survey, machine.clone()));
-        Ok(FrozenState::new(move |to| {
-            surveyed.and_then(|(survey, state)| survey.write(to, &state))
-        }))
+        Ok(match Cloned::of(machine) {
+            Ok(state) => FrozenState(Content::Typed(Box::new(state))),
+            // An error of this call would end the replica, whereas the writer's keeps the log.
+            Err(error) => FrozenState::new(move |_| Err(error)),
+        })
     }
 
     /// The calling thread may be the program's, whose stack has no room for the survey.
@@ -163,6 +181,6 @@ impl<M: Clone + serde::Serialize + serde::de::DeserializeOwned + Send + 'static>
     }
 
     fn thaw(from: &mut dyn Read) -> Result<M, BoxError> {
-        super::message_pack::from_read(from)
+        super::message_pack::restore(from)
     }
 }

@@ -47,7 +47,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     /// [`Error::Stopped`]: the member has ended, perhaps because the snapshot failed.
-    /// [`Error::Invalid`]: the state is nested too deeply, and the log is kept.
+    /// [`Error::Invalid`]: the state is too deep or does not read back, and the log is kept.
     /// [`Error::DiskFull`]: the snapshot would take the log's reserve, and the log is kept.
     ///
     /// # Cancel safety
@@ -74,6 +74,9 @@ impl<M: StateMachine> Member<M> {
     /// [`Start::Restore`](crate::Start::Restore), while commands go on. The backup
     /// holds everything that was acknowledged before this call. Returns its index. A cluster with
     /// further groups needs [`backup_all`](Self::backup_all).
+    ///
+    /// A state with `type Snapshot = Self` is read back from the file, and compared. If it differs,
+    /// the backup holds the last good snapshot and all later commands instead.
     ///
     /// # Errors
     /// No majority answers, the state machine fails, or the file cannot be written. An earlier file

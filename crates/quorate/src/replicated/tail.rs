@@ -20,7 +20,7 @@ use super::{SharedState, library_state};
 use crate::{
     FrozenState, StateMachine,
     command::Command,
-    machine::TooDeep,
+    machine::{TooDeep, Unreadable},
     process::Group,
     snapshot::{Head, SnapshotFile},
 };
@@ -51,7 +51,7 @@ impl<M: StateMachine> SharedState<M> {
         let copy = StoredCopy::read(&self.group, head, None, last)?;
         match copy.write(&self.group, Some((state, state_index)), path, call) {
             // Such a state has no snapshot, so the log still has its commands.
-            Err(error) if TooDeep::caused(&error) => {
+            Err(error) if TooDeep::caused(&error) || Unreadable::caused(&error) => {
                 let copy = StoredCopy::of(&self.group, EntryId::default(), last)?;
                 if copy.lacks_state() {
                     return Err(error);

@@ -132,20 +132,19 @@ impl Draft {
         limit.write(bytes.len() as u64, self.offset + bytes.len() as u64, write)
     }
 
-    /// Writes `state`, if there is one, and completes the file.
-    pub(crate) fn fill(
+    /// Lets `write` write the state, and completes the file.
+    pub(super) fn fill(
         mut self,
         group: GroupId,
         head: Head,
-        state: Option<FrozenState>,
+        write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
     ) -> anyhow::Result<(SnapshotFile, Temporary)> {
-        let has_state = state.is_some();
         let index = head.applied.index;
-        let written = state.map_or(Ok(()), |state| write_frozen(state, &mut self));
+        let written = write(&mut self);
         if self.failure.is_none() {
             written.context(MachineCall::snapshot(group, index.0))?;
         }
-        self.finish(head, has_state)
+        self.finish(head, true)
     }
 
     /// Completes the file, and syncs it.

@@ -7,22 +7,30 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
 
-use crate::{Error, machine::TooDeep, reserve};
+use crate::{
+    Error,
+    machine::{TooDeep, Unreadable},
+    reserve,
+};
 
 /// Why a snapshot has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotFailure {
     TooDeep,
+    Unreadable,
     NoRoom,
 }
 
 impl SnapshotFailure {
-    pub(crate) const ALL: [Self; 2] = [Self::TooDeep, Self::NoRoom];
+    pub(crate) const ALL: [Self; 3] = [Self::TooDeep, Self::Unreadable, Self::NoRoom];
 
     /// The cause of `error`; `None` if the replica cannot go on.
     pub(crate) fn of(error: &anyhow::Error) -> Option<Self> {
         if TooDeep::caused(error) {
             return Some(Self::TooDeep);
+        }
+        if Unreadable::caused(error) {
+            return Some(Self::Unreadable);
         }
         let is_full = error.chain().filter_map(|it| it.downcast_ref()).any(reserve::is_full);
         is_full.then_some(Self::NoRoom)
@@ -32,6 +40,7 @@ impl SnapshotFailure {
     pub(crate) fn error(self) -> Error {
         match self {
             Self::TooDeep => Error::Invalid(TooDeep::TEXT),
+            Self::Unreadable => Error::Invalid(Unreadable::TEXT),
             Self::NoRoom => Error::DiskFull,
         }
     }
@@ -42,6 +51,10 @@ impl SnapshotFailure {
             Self::TooDeep => (
                 "quorate_groups_too_deep",
                 "Groups here whose state is nested too deeply for a snapshot, so their log grows.",
+            ),
+            Self::Unreadable => (
+                "quorate_groups_unreadable",
+                "Groups here whose state does not read back from a snapshot, so their log grows.",
             ),
             Self::NoRoom => (
                 "quorate_groups_without_room",

@@ -9,6 +9,7 @@ mod failure;
 mod file;
 mod incoming;
 mod link;
+mod read_back;
 pub(crate) mod set_aside;
 
 use std::{
@@ -259,9 +260,10 @@ impl SnapshotStore {
     ) -> anyhow::Result<()> {
         let _writer = self.writers.read_recursive();
         let replaced = self.newest_file().map_or(Ok(0), |file| file.file.size_bytes());
-        let limit = self.reserve.limit(&self.path, Some(replaced.unwrap_or(0)));
-        let draft = self.draft(&self.path, pace)?.within(limit);
-        let (file, name) = draft.fill(self.group, head, state)?;
+        let replaced = replaced.unwrap_or(0);
+        let limit = || self.reserve.limit(&self.path, Some(replaced));
+        let draft = || Ok(self.draft(&self.path, pace)?.within(limit()));
+        let (file, name) = self.write_file(draft, head, state)?;
         self.replace(file, name, pace)
     }
 
@@ -273,7 +275,7 @@ impl SnapshotStore {
         state: Option<FrozenState>,
     ) -> anyhow::Result<()> {
         let head = Head { backup_of: Some(self.group), ..head };
-        let (mut file, name) = self.extra_draft(path)?.fill(self.group, head, state)?;
+        let (mut file, name) = self.write_file(|| self.extra_draft(path), head, state)?;
         name.rename(&mut file, path)
     }
 
@@ -350,7 +352,7 @@ impl SnapshotStore {
         let export = self.export.lock().clone();
         let (head, state) = export.context("the group is not open here")?()?;
         let _writer = self.writers.read_recursive();
-        Ok(self.extra_draft(&self.path)?.fill(self.group, head, Some(state))?.0)
+        Ok(self.write_file(|| self.extra_draft(&self.path), head, Some(state))?.0)
     }
 }
 

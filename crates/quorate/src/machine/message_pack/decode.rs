@@ -1,7 +1,7 @@
 //! The deserializer's adapter: looks ahead for the extension that counts `Some`s around a nil.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     fmt,
     io::{self, Read},
     marker::PhantomData,
@@ -9,36 +9,47 @@ use std::{
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
-use super::{SOME_NIL, VALUE_DEPTH_MAX};
+use super::{READABLE_MARK, SOME_NIL, VALUE_DEPTH_MAX};
 use crate::BoxError;
 
 const NIL: u8 = 0xc0;
 /// The marker of an extension with one byte of content.
 const FIXEXT_1: u8 = 0xd4;
 
-/// Decodes a value that must be all of `from`.
-pub(crate) fn from_read<T: DeserializeOwned>(from: &mut dyn Read) -> Result<T, BoxError> {
-    // An extension or a unit struct counts as one more level.
-    within(from, VALUE_DEPTH_MAX + 2)
-}
+/// An extension or a unit struct counts as one more level.
+pub(super) const LEVELS_MAX: usize = VALUE_DEPTH_MAX + 2;
 
-/// The same, for a value of fewer than `levels` levels.
+/// Decodes a value of fewer than `levels` levels, which must be all of `from`.
 pub(super) fn within<T: DeserializeOwned>(
     from: &mut dyn Read,
     levels: usize,
 ) -> Result<T, BoxError> {
-    let input = Input(RefCell::new(Lookahead { from, peeked: Vec::new() }));
-    let mut deserializer = rmp_serde::Deserializer::new(&input);
-    deserializer.set_max_depth(levels);
-    let value = T::deserialize(input.wrap(&mut deserializer))?;
-    if (&input).read(&mut [0])? > 0 {
-        return Err("more bytes follow the value".into());
+    Input::new(from).decode(levels)
+}
+
+/// Decodes a state in any form, which must be all of `from`. Also returns the number of values
+/// that its type has no field for.
+pub(super) fn state_from_read<T: DeserializeOwned>(
+    from: &mut dyn Read,
+) -> Result<(T, u64), BoxError> {
+    let mut input = Input::new(from);
+    let [marker, version] = READABLE_MARK;
+    if input.peek::<de::value::Error>(0)? == marker {
+        if input.peek::<de::value::Error>(1)? != version {
+            return Err("the state's form needs a later release of the library".into());
+        }
+        input.stream.get_mut().peeked.clear();
+        input.is_readable = true;
     }
-    Ok(value)
+    Ok((input.decode(LEVELS_MAX)?, input.ignored.get()))
 }
 
 /// The stream, which the adapter shares with the deserializer.
-struct Input<'r>(RefCell<Lookahead<'r>>);
+struct Input<'r> {
+    stream: RefCell<Lookahead<'r>>,
+    is_readable: bool,
+    ignored: Cell<u64>,
+}
 
 struct Lookahead<'r> {
     from: &'r mut dyn Read,
@@ -46,12 +57,27 @@ struct Lookahead<'r> {
 }
 
 impl<'r> Input<'r> {
+    fn new(from: &'r mut dyn Read) -> Self {
+        let stream = RefCell::new(Lookahead { from, peeked: Vec::new() });
+        Self { stream, is_readable: false, ignored: Cell::new(0) }
+    }
+
+    fn decode<T: DeserializeOwned>(&self, levels: usize) -> Result<T, BoxError> {
+        let mut deserializer = rmp_serde::Deserializer::new(self);
+        deserializer.set_max_depth(levels);
+        let value = T::deserialize(self.wrap(&mut deserializer))?;
+        if deserializer.into_inner().read(&mut [0])? > 0 {
+            return Err("more bytes follow the value".into());
+        }
+        Ok(value)
+    }
+
     fn wrap<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
         Adapter { inner, input: self }
     }
 
     fn peek<E: de::Error>(&self, offset: usize) -> Result<u8, E> {
-        let Lookahead { from, peeked } = &mut *self.0.borrow_mut();
+        let Lookahead { from, peeked } = &mut *self.stream.borrow_mut();
         loop {
             if let Some(byte) = peeked.get(offset) {
                 return Ok(*byte);
@@ -69,14 +95,14 @@ impl<'r> Input<'r> {
             FIXEXT_1 if self.peek::<E>(1)? == SOME_NIL => self.peek::<E>(2)?,
             _ => return Ok(None),
         };
-        self.0.borrow_mut().peeked.clear();
-        Ok(Some(Nil { somes, error: PhantomData }))
+        self.stream.borrow_mut().peeked.clear();
+        Ok(Some(Nil { somes, is_readable: self.is_readable, error: PhantomData }))
     }
 }
 
 impl Read for &Input<'_> {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        let Lookahead { from, peeked } = &mut *self.0.borrow_mut();
+        let Lookahead { from, peeked } = &mut *self.stream.borrow_mut();
         if peeked.is_empty() {
             return from.read(to);
         }
@@ -92,6 +118,7 @@ type Names = &'static [Name];
 /// The deserializer of a nil inside of `Some`s.
 struct Nil<E> {
     somes: u8,
+    is_readable: bool,
     error: PhantomData<E>,
 }
 
@@ -119,7 +146,7 @@ impl<'de, E: de::Error> Deserializer<'de> for Nil<E> {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
+        self.is_readable
     }
 }
 
@@ -153,7 +180,7 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
         deserialize_f32 deserialize_f64 deserialize_bool deserialize_char deserialize_str
         deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit
-        deserialize_identifier deserialize_ignored_any
+        deserialize_identifier
     }
 
     forward_compounds! {
@@ -167,6 +194,11 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
             Some(nil) => nil.deserialize_any(visitor),
             None => self.inner.deserialize_any(self.input.wrap(visitor)),
         }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        self.input.ignored.set(self.input.ignored.get() + 1);
+        self.inner.deserialize_ignored_any(visitor)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
@@ -188,7 +220,7 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
     }
 
     fn is_human_readable(&self) -> bool {
-        self.inner.is_human_readable()
+        self.input.is_readable
     }
 }
 

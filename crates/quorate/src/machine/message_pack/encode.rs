@@ -8,8 +8,11 @@ use std::{
 
 use serde::{Serialize, Serializer, ser};
 
-use super::{SOME_NIL, VALUE_DEPTH_MAX};
-use crate::{BoxError, machine::TooDeep};
+use super::{READABLE_MARK, SOME_NIL, VALUE_DEPTH_MAX};
+use crate::{
+    BoxError,
+    machine::{Form, TooDeep},
+};
 
 /// The most `Some`s and newtypes around a value, at all its levels together.
 const WRAPPERS_MAX: usize = 4 * VALUE_DEPTH_MAX;
@@ -26,7 +29,7 @@ pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
     let seen = Seen::default();
     let mut bytes = Vec::new();
     pass(&mut bytes, value, &seen)?;
-    if seen.skipped_field.get() {
+    if seen.needs_names.get() {
         bytes.clear();
         pass(&mut bytes, value, &seen)?;
     }
@@ -35,18 +38,30 @@ pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
 
 /// What a pass over a value has found out. A stream cannot be taken back, so skipped fields must be
 /// known before it begins.
-pub(crate) struct Survey(Seen);
+pub(crate) struct Survey {
+    needs_names: bool,
+}
 
 impl Survey {
     /// Visits `value` down to the greatest depth that is encoded, and no further.
     pub(crate) fn of(value: &impl Serialize) -> Result<Self, BoxError> {
         let seen = Seen::default();
-        pass(&mut io::sink(), value, &seen).map(|()| Self(seen))
+        pass(&mut io::sink(), value, &seen).map(|()| Self { needs_names: seen.needs_names.get() })
     }
 
     /// Writes the value, or a clone of it.
-    pub(crate) fn write(&self, to: &mut dyn Write, value: &impl Serialize) -> Result<(), BoxError> {
-        pass(to, value, &self.0)
+    pub(crate) fn write(
+        &self,
+        to: &mut dyn Write,
+        value: &impl Serialize,
+        form: Form,
+    ) -> Result<(), BoxError> {
+        let is_readable = form == Form::Readable;
+        if is_readable {
+            to.write_all(&READABLE_MARK)?;
+        }
+        let needs_names = Cell::new(self.needs_names || form != Form::Positional);
+        pass(to, value, &Seen { needs_names, is_readable, ..Seen::default() })
     }
 }
 
@@ -55,7 +70,7 @@ fn pass<W: Write + ?Sized>(
     value: &impl Serialize,
     seen: &Seen,
 ) -> Result<(), BoxError> {
-    let written = if seen.skipped_field.get() {
+    let written = if seen.needs_names.get() {
         rmp_serde::encode::write_named(to, &seen.wrap(value, 0))
     } else {
         rmp_serde::encode::write(to, &seen.wrap(value, 0))
@@ -66,7 +81,9 @@ fn pass<W: Write + ?Sized>(
 /// The findings of a pass over a value.
 #[derive(Default)]
 struct Seen {
-    skipped_field: Cell<bool>,
+    /// Set by a skipped field, since the next one would take its position.
+    needs_names: Cell<bool>,
+    is_readable: bool,
     extension: Cell<bool>,
     deepest: Cell<usize>,
     /// The `Some`s and newtypes around the value that is being written.
@@ -215,7 +232,7 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
     }
 
     fn is_human_readable(&self) -> bool {
-        self.inner.is_human_readable()
+        self.seen.is_readable
     }
 }
 
@@ -233,7 +250,7 @@ macro_rules! compound {
             })*
 
             $(fn $skip(&mut self, _: Name) -> Result<(), S::Error> {
-                self.seen.skipped_field.set(true);
+                self.seen.needs_names.set(true);
                 Ok(())
             })?
 

@@ -5,22 +5,28 @@
 //!
 //! - `Some(x)` is written as `x`, so `Some(())` and `Some(None)` would become `None`. A nil inside
 //!   of `Some`s is written as an extension that counts them.
-//! - Fields are written by position, so a field after a skipped one would take its place. A value
-//!   that skips a field is written with the names of its fields.
+//! - The fields of commands and answers are written by position, so a field after a skipped one
+//!   would take its place. A value that skips a field is written with the names of its fields.
+//!
+//! A state relies on no such rule: it is read back, and compared with the original.
 
+mod compare;
 mod decode;
 mod encode;
+mod state;
 
 use serde::{Serialize, de::DeserializeOwned};
 
 pub(super) use self::{
-    decode::from_read,
     encode::{Survey, to_vec},
+    state::{Cloned, restore},
 };
 use super::{BoxError, Codec};
 
 /// The extension type of a nil inside of `Some`s. Its one byte is their number.
 const SOME_NIL: u8 = 0x51;
+/// Precedes a state in the readable form: a byte that `MessagePack` never uses, and a version.
+const READABLE_MARK: [u8; 2] = [0xc1, 1];
 /// The most arrays and maps around a value, for the encoder and the decoder. The content of an
 /// enum's variant has a map around it.
 const VALUE_DEPTH_MAX: usize = 2048;
@@ -35,6 +41,9 @@ const RELEASED_NESTING: usize = 1024;
 ///
 /// Values come back as serde described them, `Some(None)` and `skip_serializing_if` included. Serde
 /// does not describe fields with `#[serde(skip)]`, nor the variant of an untagged enum.
+///
+/// The snapshot of `type Snapshot = Self` has the names of its fields instead. `decode` reads that
+/// too, for a [`restore`](super::Machine::restore) of your own.
 ///
 /// A value may be nested 2,048 levels deep, and a command 1,023. A deeper one is not encoded,
 /// nor is one inside more than 8,192 `Some`s and newtypes, or a nil directly inside 256 `Some`s.
@@ -56,7 +65,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<T, BoxError> {
-        from_read(&mut bytes)
+        if bytes.starts_with(&READABLE_MARK) {
+            return restore(&mut bytes);
+        }
+        decode::within(&mut bytes, decode::LEVELS_MAX)
     }
 }
 
@@ -68,6 +80,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::machine::Form;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Newtype(Option<()>);
@@ -99,13 +112,13 @@ mod tests {
     fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
         let bytes = MessagePack::encode(value).unwrap();
         let mut streamed = Vec::new();
-        Survey::of(value).unwrap().write(&mut streamed, value).unwrap();
+        Survey::of(value).unwrap().write(&mut streamed, value, Form::Positional).unwrap();
         assert_eq!(streamed, bytes);
-        assert_eq!(from_read::<T>(&mut &*bytes).unwrap(), *value);
+        assert_eq!(restore::<T>(&mut &*bytes).unwrap(), *value);
         for length in 0..bytes.len() {
-            assert!(from_read::<T>(&mut &bytes[..length]).is_err(), "{value:?} cut at {length}");
+            assert!(restore::<T>(&mut &bytes[..length]).is_err(), "{value:?} cut at {length}");
         }
-        assert!(from_read::<T>(&mut &*[&*bytes, &[0]].concat()).is_err());
+        assert!(restore::<T>(&mut &*[&*bytes, &[0]].concat()).is_err());
         bytes
     }
 
@@ -145,8 +158,8 @@ mod tests {
         fn check<T: Serialize + DeserializeOwned>(leaf: T, wraps: usize, wrap: fn(T) -> T) {
             let deepest = (0..wraps).fold(leaf, |value, _| wrap(value));
             let bytes = to_vec(&deepest).unwrap().bytes;
-            assert!(from_read::<T>(&mut &*bytes).is_ok());
-            assert!(from_read::<serde::de::IgnoredAny>(&mut &*bytes).is_ok());
+            assert!(restore::<T>(&mut &*bytes).is_ok());
+            assert!(restore::<serde::de::IgnoredAny>(&mut &*bytes).is_ok());
             assert!(to_vec(&wrap(deepest)).is_err_and(|it| it.is::<crate::machine::TooDeep>()));
         }
         let checks = || {
@@ -179,6 +192,35 @@ mod tests {
             }
         };
         crate::jobs::machine_thread("test").spawn(check).unwrap().join().unwrap();
+    }
+
+    #[test]
+    fn values_without_a_field_are_counted() {
+        #[derive(Deserialize)]
+        struct Fewer {
+            kept: u8,
+        }
+        let bytes = MessagePack::encode(&json!({"a": {"b": 1}, "kept": 2, "c": 3})).unwrap();
+        let (state, ignored) = decode::state_from_read::<Fewer>(&mut &*bytes).unwrap();
+        assert_eq!((state.kept, ignored), (2, 2));
+    }
+
+    #[test]
+    fn readable_form_matches_its_fixture_and_is_refused_by_earlier_releases() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Host {
+            address: IpAddr,
+            flag: Option<()>,
+        }
+        let fixture = include_bytes!("../../../testdata/readable-state");
+        let state = Host { address: [10, 0, 0, 1].into(), flag: Some(()) };
+        let mut bytes = Vec::new();
+        Survey::of(&state).unwrap().write(&mut bytes, &state, Form::Readable).unwrap();
+        assert_eq!(bytes, fixture);
+        assert_eq!(<MessagePack as Codec<Host>>::decode(fixture).unwrap(), state);
+        assert!(rmp_serde::from_slice::<serde::de::IgnoredAny>(fixture).is_err());
+        bytes[1] += 1;
+        assert!(restore::<Host>(&mut &*bytes).unwrap_err().to_string().contains("later release"));
     }
 
     #[test]

@@ -1,0 +1,75 @@
+//! A frozen state of serde's types: its forms, and the rule that chooses one.
+//!
+//! No form holds every type that serde can describe, and only reading tells whether one holds a
+//! given value. So a snapshot has the first form from which the state reads back unchanged.
+
+use std::io::{Read, Write};
+
+use super::BoxError;
+
+/// An encoding of a state in `MessagePack`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// Structs are maps by field name. Earlier releases read it too.
+    Named,
+    /// Structs are arrays, as earlier releases write them.
+    Positional,
+    /// As `Named`, and types such as `IpAddr` have their text form. Serde expects that form inside
+    /// of flattened fields, and of internally tagged and untagged enums. Earlier releases refuse it.
+    Readable,
+}
+
+impl Form {
+    /// The forms to try once all members have command version 7. A state that release 0.5.0 could
+    /// hold never gets to the last one, so the way back to that release stays open.
+    pub(crate) const CURRENT: &[Self] = &[Self::Named, Self::Positional, Self::Readable];
+    /// The forms to try until then. An older member's program may have other names for the fields.
+    pub(crate) const RELEASED: &[Self] = &[Self::Positional, Self::Named];
+
+    /// Calls `attempt` with one form after another, for as long as the state is [`Unreadable`].
+    pub(crate) fn first_readable<T>(
+        forms: &[Self],
+        mut attempt: impl FnMut(Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut outcome = Err(anyhow::anyhow!("no form is allowed"));
+        for form in forms {
+            outcome = attempt(*form);
+            if !outcome.as_ref().is_err_and(Unreadable::caused) {
+                break;
+            }
+        }
+        outcome
+    }
+}
+
+/// A clone of a state, which can be written more than once.
+pub(crate) trait TypedState: Send {
+    fn write(&self, form: Form, to: &mut dyn Write) -> Result<(), BoxError>;
+
+    /// Decodes `from` as a restore would, and compares the result with this state.
+    fn read_back(&self, from: &mut dyn Read) -> Result<(), Unreadable>;
+}
+
+/// The error of a state that a snapshot would not bring back.
+#[derive(Debug, thiserror::Error)]
+#[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only typed states have it"))]
+pub(crate) enum Unreadable {
+    #[error("the state cannot be serialized ({0}): {ADVICE}")]
+    Encoding(String),
+    #[error("the state's snapshot cannot be deserialized ({0}): {ADVICE}")]
+    Decoding(String),
+    #[error("{0} reads back from its snapshot with another value: {ADVICE}")]
+    Changed(String),
+}
+
+const ADVICE: &str = "change the type or its serde attributes, and finish any upgrade of the \
+                      library. The log has all commands since the last snapshot";
+
+impl Unreadable {
+    pub(crate) const TEXT: &str = "the state does not read back from its snapshot, so the log is \
+        kept: change the type or serde attribute that the member's logged error names";
+
+    pub(crate) fn caused(error: &anyhow::Error) -> bool {
+        error.is::<Self>() || error.downcast_ref::<BoxError>().is_some_and(|it| it.is::<Self>())
+    }
+}

@@ -1,0 +1,69 @@
+//! Writes a state to a file. A typed state is read back from it, before anything relies on it.
+
+use std::{
+    io::{self, Read, Write},
+    sync::{
+        Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use anyhow::{Context, anyhow, ensure};
+
+use super::{Draft, Head, SnapshotFile, SnapshotStore, draft::Temporary, write_frozen};
+use crate::{
+    FrozenState,
+    command::DEPLOYS_VERSION,
+    fatal::{MachineCall, catch},
+    machine::{Form, TypedState},
+};
+
+impl SnapshotStore {
+    /// Writes a complete file. Each form that is tried gets a new `draft`.
+    pub(super) fn write_file(
+        &self,
+        draft: impl Fn() -> anyhow::Result<Draft>,
+        head: Head,
+        state: Option<FrozenState>,
+    ) -> anyhow::Result<(SnapshotFile, Temporary)> {
+        let Some(state) = state else { return draft()?.finish(head, false) };
+        let Some(typed) = state.typed() else {
+            return draft()?.fill(self.group, head, |to| write_frozen(state, to));
+        };
+        let replica = self.replica.get().and_then(Weak::upgrade);
+        let is_upgraded = replica.is_some_and(|it| it.host.command_version() >= DEPLOYS_VERSION);
+        Form::first_readable(if is_upgraded { Form::CURRENT } else { Form::RELEASED }, |form| {
+            let write =
+                |to: &mut dyn Write| catch(|| typed.write(form, to).map_err(|it| anyhow!(it)));
+            let (file, name) = draft()?.fill(self.group, head.clone(), write)?;
+            self.read_back(&file, typed)?;
+            if is_upgraded && form == Form::Positional {
+                tracing::warn!(
+                    group = self.group.0,
+                    "the state reads back only by the order of its fields, so do not reorder them"
+                );
+            }
+            Ok((file, name))
+        })
+    }
+
+    fn read_back(&self, file: &SnapshotFile, state: &dyn TypedState) -> anyhow::Result<()> {
+        file.read_state(|from| {
+            let outcome = state.read_back(&mut UntilClosed { from, is_closed: &self.is_closed });
+            ensure!(!self.is_closed(), "the member has ended");
+            outcome.context(MachineCall::snapshot(self.group, file.head.applied.index.0))
+        })
+    }
+}
+
+/// Ends a read-back early, since a member that stops waits for it.
+struct UntilClosed<'a> {
+    from: &'a mut dyn Read,
+    is_closed: &'a AtomicBool,
+}
+
+impl Read for UntilClosed<'_> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        if self.is_closed.load(Relaxed) { Ok(0) } else { self.from.read(to) }
+    }
+}
