@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 type Inner = Box<Shape>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[allow(clippy::option_option, reason = "nested options are under test")]
 pub(super) enum Shape {
     #[default]
     Empty,
@@ -165,7 +166,7 @@ mod as_pairs {
     type Map = HashMap<u64, u8>;
 
     pub(super) fn serialize<S: Serializer>(map: &Map, to: S) -> Result<S::Ok, S::Error> {
-        Vec::from_iter(map.clone()).serialize(to)
+        map.clone().into_iter().collect::<Vec<_>>().serialize(to)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Map, D::Error> {

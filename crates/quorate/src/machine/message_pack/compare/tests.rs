@@ -34,6 +34,7 @@ enum Tagged {
 
 #[derive(Serialize)]
 #[serde(untagged)]
+#[allow(clippy::option_option, reason = "nested options are under test")]
 enum Any {
     Unit(()),
     UnitStruct(Unit),
