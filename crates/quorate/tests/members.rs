@@ -6,6 +6,8 @@
 mod bootstrap;
 #[path = "members/cluster.rs"]
 mod cluster;
+#[path = "members/deploys/mod.rs"]
+mod deploys;
 #[path = "members/deprecated.rs"]
 mod deprecated;
 #[path = "members/examples.rs"]

@@ -89,7 +89,10 @@ impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
 }
 
 fn is_of_machine(error: &anyhow::Error) -> bool {
-    matches!(FatalKind::of(error), FatalKind::StateMachine | FatalKind::Panic | FatalKind::Mismatch)
+    matches!(
+        FatalKind::of(error),
+        FatalKind::StateMachine | FatalKind::Panic | FatalKind::Mismatch | FatalKind::OlderProgram
+    )
 }
 
 /// The loops, and the order in which those with work get their turns.
