@@ -7,6 +7,7 @@ use quorate::{Error, RequestId, StateMachine, simulation};
 
 use crate::{
     AnswerOf, Random, Test,
+    deploy,
     draft::MS,
     failure::Breach,
     judge::Read,
@@ -156,10 +157,11 @@ impl<T: Test> World<'_, T> {
         let asked = self.proposals;
         let Some(client) = self.clients.get_mut(number) else { return Ok(()) };
         let at = client.member;
+        let runs_earlier = self.members.get(at).is_some_and(|member| member.runs_earlier);
         let floor = self.judges.of(group).acknowledged();
         let question = Question { number: asked, group, floor, random: random.clone() };
         if let Some(session) = client.session.as_mut().filter(|_| !is_read) {
-            session.unanswered = Some((question, self.test.command(&mut random)));
+            session.unanswered = Some((question, deploy::command(self.test, runs_earlier, &mut random)));
             return self.ask_once(number);
         }
         client.question = Some(question);
@@ -170,7 +172,7 @@ impl<T: Test> World<'_, T> {
                 member.read(|recorder| Reply::Read(Arc::clone(&recorder.state))).await
             });
         } else {
-            let command = self.test.command(&mut random);
+            let command = deploy::command(self.test, runs_earlier, &mut random);
             self.story.tell(self.now, format!("{who}: {}", self.test.show(&command)));
             self.call(at, group, asked, async move |member| {
                 member.propose(seal(asked, &command)).await.map(Reply::Command)

@@ -76,6 +76,9 @@
 //! replicas have failed are rolled back and the rollback is undone, with slow snapshots, with a
 //! backup that the state machine refuses, and with calls that are cut off and repeated.
 //!
+//! A state machine with a [`VERSION`](quorate::Machine::VERSION) has its groups raised to it during
+//! each run. [`Simulation::check_deploy_from`] mixes two releases of it in one cluster.
+//!
 //! After each run its log is replayed in batches of other sizes. An on-disk state machine then also
 //! crashes inside `apply` and `restore`, at each [`crash_point`]. [`check_log_storage`] does the
 //! same to a log storage of your own.
@@ -100,6 +103,7 @@
 mod clients;
 mod crash_point;
 mod cut;
+mod deploy;
 mod disaster;
 mod draft;
 mod evidence;
@@ -116,6 +120,7 @@ mod placement;
 mod ports;
 mod random;
 mod recorder;
+mod releases;
 mod sessions;
 mod simulation;
 mod snapshots;

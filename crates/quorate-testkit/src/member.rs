@@ -66,6 +66,8 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     joins: bool,
     /// Whether its starts force a new cluster.
     pub(crate) forces: bool,
+    /// Whether it runs the earlier of two releases.
+    pub(crate) runs_earlier: bool,
     /// The rosters received since the loss. It can start again only once they admit it.
     pub(crate) rosters: Vec<Vec<u8>>,
     /// The on-disk state machine of each group, between a crash and the next start.
@@ -123,6 +125,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             has_groups: draft.groups > 0,
             joins: false,
             forces: false,
+            runs_earlier: false,
             rosters: Vec::new(),
             survivors: Vec::new(),
             initial_members: draft.members as u64,

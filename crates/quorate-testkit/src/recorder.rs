@@ -23,6 +23,8 @@ pub(crate) struct Record<A> {
     pub(crate) index: u64,
     /// The last index of the snapshot that this state was restored from, if any.
     pub(crate) restored: Option<u64>,
+    /// The group's version at a command.
+    pub(crate) version: u32,
     pub(crate) what: What<A>,
     /// The state after the change; `None` inside a batch.
     pub(crate) snapshot: Option<Vec<u8>>,
@@ -81,6 +83,7 @@ pub(crate) struct Recorder<M: StateMachine> {
     pub(crate) state: Held<M>,
     member: usize,
     restored: Option<u64>,
+    version: u32,
     records: Records<M::Answer>,
     bugs: Arc<Bugs>,
 }
@@ -92,7 +95,7 @@ impl<M: StateMachine> Recorder<M> {
         records: Records<M::Answer>,
         bugs: Arc<Bugs>,
     ) -> Self {
-        Self { state, member, restored: None, records, bugs }
+        Self { state, member, restored: None, version: 0, records, bugs }
     }
 
     fn machine(&self) -> MappedMutexGuard<'_, M> {
@@ -109,8 +112,8 @@ impl<M: StateMachine> Recorder<M> {
         // The checker meets the same failure in its own state machine, and reports it.
         let snapshot = has_snapshot.then(|| snapshots::of(&*self.machine()).ok()).flatten();
         let before = std::mem::replace(&mut self.state.lock().index, index);
-        let Self { member, restored, .. } = *self;
-        self.records.lock().push(Record { member, before, index, restored, what, snapshot });
+        let Self { member, restored, version, .. } = *self;
+        self.records.lock().push(Record { member, before, index, restored, version, what, snapshot });
     }
 }
 
@@ -186,6 +189,20 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Recorder<M> {
         self.restored = Some(index);
         self.note(index, What::Restored(snapshot.to_vec()), true);
         if self.bugs.in_restore.swap(false, SeqCst) { Err(BROKEN.into()) } else { Ok(()) }
+    }
+
+    /// A command that cannot be decoded enters the log, so that the run reports it.
+    fn checked_version(sealed: &[u8]) -> Result<u32, BoxError> {
+        Ok(M::checked_version(open(sealed).1).unwrap_or(0))
+    }
+
+    fn declared_version(&self) -> u32 {
+        self.machine().declared_version()
+    }
+
+    fn enter_version(&mut self, version: u32) {
+        self.version = version;
+        self.machine().enter_version(version);
     }
 
     fn applied_on_disk(&self) -> Option<u64> {

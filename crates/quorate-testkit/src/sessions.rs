@@ -71,6 +71,7 @@ impl<T: Test> World<'_, T> {
         let is_over = match outcome {
             Ok(_) => !self.random.percent(LOST_ANSWERS),
             Err(_) if self.operator.gives_up(question.group) => true,
+            Err(Error::VersionNotRaised(_)) => true,
             Err(error) => matches!(error, Error::AnswerLost | Error::SessionExpired),
         };
         let session = self.clients.get_mut(number).and_then(|client| client.session.as_mut());

@@ -5,7 +5,7 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use crate::{Failure, Plan, Test, Workload, cut, draft::Draft, workload::Encoded, world};
+use crate::{Failure, Plan, Test, Workload, cut, draft::Draft, releases::Releases, workload::Encoded, world};
 
 /// Runs a [`Workload`] in simulated clusters, one for each seed.
 #[must_use = "nothing runs until `check` or `judge` is called"]
@@ -81,6 +81,33 @@ impl<W: Workload> Simulation<W> {
     /// The first run that breaks a promise.
     pub fn judge(&self) -> Result<(), Box<Failure>> {
         run_all(&self.plan, self.groups, &self.workload)
+    }
+
+    /// Like [`check`](Self::check), but the cluster begins with the `earlier` release of the state
+    /// machine. During the faults, the members change to this workload's release one at a time,
+    /// back, and forward again. Then every group's version is raised.
+    ///
+    /// A member's clients propose the commands of its release. This workload's reads and model judge
+    /// both releases, so until the raise both must give the same answers and the same states. A state
+    /// on disk changes its release through a snapshot, so a change of its schema is not tested.
+    ///
+    /// # Panics
+    /// If a promise is broken. The message is the [`Failure`].
+    #[track_caller]
+    #[allow(clippy::panic, reason = "this is how a test fails")]
+    pub fn check_deploy_from(&self, earlier: impl Workload) {
+        if let Err(failure) = self.judge_deploy_from(earlier) {
+            panic!("{failure}");
+        }
+    }
+
+    /// Like [`check_deploy_from`](Self::check_deploy_from), but returns the failure.
+    ///
+    /// # Errors
+    /// The first run that breaks a promise.
+    pub fn judge_deploy_from(&self, earlier: impl Workload) -> Result<(), Box<Failure>> {
+        let releases = Releases { earlier: Encoded(earlier), later: &self.workload };
+        run_all(&self.plan, self.groups, &releases)
     }
 }
 

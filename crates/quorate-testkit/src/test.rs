@@ -24,6 +24,23 @@ pub trait Model<A> {
     fn read(&self, _random: &mut Random) -> Option<String> {
         None
     }
+
+    /// Takes the group's version for the next command.
+    #[doc(hidden)]
+    fn enter_version(&mut self, _version: u32) {}
+}
+
+/// The model of a test that has none: another instance of the state machine.
+pub(crate) struct Twin<M>(pub(crate) M);
+
+impl<M: StateMachine> Model<M::Answer> for Twin<M> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> M::Answer {
+        self.0.apply(index, command)
+    }
+
+    fn enter_version(&mut self, version: u32) {
+        self.0.enter_version(version);
+    }
 }
 
 impl<A, F: FnMut(u64, &[u8]) -> A> Model<A> for F {
@@ -60,8 +77,19 @@ pub trait Test {
     /// The model that gives the expected answers. The default is another instance of the state
     /// machine, which finds only nondeterminism; an independent model finds wrong answers too.
     fn model(&self) -> Box<dyn Model<AnswerOf<Self>>> {
-        let mut machine = self.machine();
-        Box::new(move |index: u64, command: &[u8]| machine.apply(index, command))
+        Box::new(Twin(self.machine()))
+    }
+
+    /// The state machine of the release with which the cluster begins, if that is another.
+    #[doc(hidden)]
+    fn earlier_machine(&self) -> Option<Self::Machine> {
+        None
+    }
+
+    /// The next command of a client of that release.
+    #[doc(hidden)]
+    fn earlier_command(&self, random: &mut Random) -> Vec<u8> {
+        self.command(random)
     }
 
     /// Formats a command for the trace.

@@ -2,9 +2,9 @@
 
 use std::fmt::Debug;
 
-use quorate::{Codec, Hosted, Machine, StateMachine};
+use quorate::{Codec, Hosted, Machine};
 
-use crate::{Model, Random, Test};
+use crate::{Model, Random, Test, test::Twin};
 
 /// A state machine under test, and the commands and reads of its clients.
 pub trait Workload {
@@ -46,6 +46,9 @@ pub trait ReferenceModel<M: Machine> {
     fn read(&self, _random: &mut Random) -> Option<String> {
         None
     }
+
+    /// Called before each command with the group's [version](quorate::Batch::version) at it.
+    fn enter_version(&mut self, _version: u32) {}
 }
 
 /// A workload or a model whose commands are bytes, as the log holds them.
@@ -81,8 +84,7 @@ impl<W: Workload> Test for Encoded<W> {
         if let Some(model) = self.0.model() {
             return Box::new(Encoded(model));
         }
-        let mut machine = self.machine();
-        Box::new(move |index: u64, command: &[u8]| machine.apply(index, command))
+        Box::new(Twin(self.machine()))
     }
 
     fn show(&self, command: &[u8]) -> String {
@@ -97,5 +99,9 @@ impl<M: Machine> Model<M::Answer> for Encoded<Box<dyn ReferenceModel<M>>> {
 
     fn read(&self, random: &mut Random) -> Option<String> {
         self.0.read(random)
+    }
+
+    fn enter_version(&mut self, version: u32) {
+        self.0.enter_version(version);
     }
 }

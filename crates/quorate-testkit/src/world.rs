@@ -15,6 +15,7 @@ use quorate_vfs::CrashStyle;
 use crate::{
     Random, Test,
     clients::{Client, Heard},
+    deploy::{self, Deploy},
     draft::{Draft, MS, Network, SECOND},
     failure::{Breach, Promise},
     judge::Judges,
@@ -52,6 +53,8 @@ pub(crate) enum Event {
     Start(usize),
     /// The operator's next turn.
     Operator,
+    /// The deploy's next turn.
+    Deploy,
 }
 
 /// An event for a process.
@@ -79,6 +82,7 @@ pub(crate) struct World<'a, T: Test> {
     pub(crate) members: Vec<Member<T::Machine>>,
     pub(crate) clients: Vec<Client>,
     pub(crate) operator: Operator,
+    pub(crate) deploy: Deploy,
     pub(crate) heard: Heard<T>,
     /// The operations that no client has started.
     pub(crate) operations: VecDeque<u64>,
@@ -119,6 +123,9 @@ fn ended(number: usize, error: &anyhow::Error) -> Breach {
 
 impl<'a, T: Test> World<'a, T> {
     fn new(test: &'a T, draft: &'a Draft) -> Self {
+        let judges = Judges::new(test, draft);
+        let earlier = test.earlier_machine().map(|machine| machine.declared_version());
+        let mut deploy = Deploy::new(draft, earlier, judges.first.declared_version());
         let mut world = Self {
             test,
             draft,
@@ -132,15 +139,20 @@ impl<'a, T: Test> World<'a, T> {
             clients: Vec::new(),
             operator: Operator::new(draft),
             heard: Heard::<T>::default(),
-            operations: draft.operations.iter().copied().collect(),
+            operations: deploy.take_operations(),
+            deploy,
             proposals: 0,
             answered_at: 0,
-            judges: Judges::new(test, draft),
+            judges,
             story: Story::default(),
             healed_at: None,
             asks_replicas: false,
             is_in_disaster: false,
         };
+        world.members.iter_mut().for_each(|member| member.runs_earlier = earlier.is_some());
+        if !world.deploy.is_done() {
+            world.put(0, Event::Deploy);
+        }
         for member in 0..draft.members {
             let at = world.random.below(50 * MS);
             world.put(at, Event::Start(member));
@@ -199,6 +211,7 @@ impl<'a, T: Test> World<'a, T> {
             Event::Fault(number) => self.begin_fault(number),
             Event::Start(member) => self.start(member)?,
             Event::Operator => self.operate()?,
+            Event::Deploy => self.roll()?,
         }
         Ok(true)
     }
@@ -207,7 +220,7 @@ impl<'a, T: Test> World<'a, T> {
     fn is_calm(&self) -> bool {
         let is_idle = self.operations.is_empty() && self.clients.iter().all(Client::is_idle);
         let is_silent = self.now > self.answered_at + SILENCE_NS_MAX;
-        self.now >= self.draft.calm_at() && (is_idle || is_silent)
+        self.now >= self.draft.calm_at() && ((is_idle && self.deploy.is_done()) || is_silent)
     }
 
     /// Ends all faults, and adds a client at each member that retries until it is answered.
@@ -236,6 +249,8 @@ impl<'a, T: Test> World<'a, T> {
     fn is_over(&self) -> bool {
         let last = self.judges.first.last();
         self.asks_replicas
+            && self.deploy.is_done()
+            && self.operations.is_empty()
             && self.operator.is_idle()
             && self.clients.iter().all(Client::is_idle)
             && self.members.iter().all(|member| member.index(0) == Some(last))
@@ -254,6 +269,7 @@ impl<'a, T: Test> World<'a, T> {
         let states = self.members.iter().enumerate().map(shows);
         let all: Vec<_> = waiting
             .chain(self.operator.waits())
+            .chain(self.deploy.waits())
             .chain(states)
             .chain(self.unsettled_replicas())
             .collect();
@@ -275,7 +291,7 @@ impl<'a, T: Test> World<'a, T> {
         }
         member.tell_time(now);
         if let Some(running) = member.running.as_ref().filter(|_| self.draft.groups > 0) {
-            running.machines.restock(|| self.test.machine());
+            running.machines.restock(|| deploy::machine(self.test, member.runs_earlier));
         }
         let outcome = match what {
             Happening::Round(side) => {
@@ -389,7 +405,7 @@ impl<'a, T: Test> World<'a, T> {
             survivors.insert(group, State { machine, index });
         }
         let machines = Machines::new(number, self.judges.records(), survivors);
-        machines.restock(|| self.test.machine());
+        machines.restock(|| deploy::machine(self.test, member.runs_earlier));
         let outcome = member.start(now, machines);
         let boot = member.boots;
         outcome.map_err(|error| ended(number, &error))?;

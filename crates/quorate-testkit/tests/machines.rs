@@ -7,6 +7,8 @@
 mod batches;
 #[path = "machines/log_storage.rs"]
 mod log_storage;
+#[path = "machines/releases.rs"]
+mod releases;
 #[path = "machines/streaming.rs"]
 mod streaming;
 #[path = "machines/typed.rs"]
