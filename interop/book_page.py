@@ -8,6 +8,7 @@ Comments, which no reader sees, say what a block is:
   <!-- prints -->                 a `text` block is all that the `sh` block before it prints, but for spacing; a line `...` stands for any lines
   <!-- prints; varying: A B -->   the same, but A and B stand for any word, and for the same word wherever the page names them again
   <!-- from PATH -->              a `rust`, `go` or `python` block is an excerpt of that file or of its doctest; a line `// ...` stands for any lines
+  <!-- a doc test -->             a `rust` block is left to `cargo test`, which compiles the page
 
 `<!-- check: COMMAND -->` stands alone, and holds the prose around it to its word: the command runs in the page's shell, where
 `printed REGEX` looks into the output of the block before.
@@ -59,6 +60,8 @@ def steps(page):
         elif language.startswith(("rust", "go", "python")) and mark.startswith("from "):
             if not is_excerpt(text, (ROOT / mark.removeprefix("from ")).read_text()):
                 raise Wrong(f"line {line}: this is no excerpt {mark}")
+        elif language == "rust" and mark == "a doc test":
+            continue
         elif mark or language not in DATA or re.search(r"^\$ ", text, re.MULTILINE):
             raise Wrong(f"line {line}: nothing would test this block; the head of interop/book_page.py lists the marks")
     return found

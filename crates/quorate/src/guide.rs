@@ -1,5 +1,5 @@
 //! The manual, from a first cluster to its operation. Read it in this order: [`start`],
-//! [`machines`], [`running`], [`groups`], [`recovery`], [`storage`].
+//! [`machines`], [`running`], [`deploys`], [`groups`], [`recovery`], [`storage`].
 
 // The pages are symbolic links to the book's, which `cargo package` copies. A link's first
 // definition counts, so those here replace the ones at the end of each page.
@@ -26,6 +26,12 @@ pub mod storage {}
 #[doc = "[further group]: crate::guide::groups"]
 #[doc = include_str!("../guide/embed-running.md")]
 pub mod running {}
+
+#[doc = "[session]: crate::guide::machines#exactly-once"]
+#[doc = "[many groups]: crate::guide::groups"]
+#[doc = "[workload]: crate::guide::start#test-it"]
+#[doc = include_str!("../guide/embed-deploys.md")]
+pub mod deploys {}
 
 #[doc = include_str!("../guide/embed-groups.md")]
 pub mod groups {}

@@ -87,6 +87,10 @@ mod fatal;
 #[cfg(all(doc, not(doctest), not(quorate_api)))]
 #[cfg_attr(docsrs, doc(auto_cfg = false))]
 pub mod guide;
+// The code of this page is complete.
+#[cfg(all(doctest, feature = "serde"))]
+#[doc = include_str!("../guide/embed-deploys.md")]
+mod guide_deploys {}
 mod jobs;
 mod log;
 mod machine;

@@ -57,6 +57,13 @@ fn a_late_holder_of_a_lock_is_refused_by_its_token() {
     assert!(printed.contains("ann's late page: refused"), "{printed}");
 }
 
+#[test]
+fn subscriber_of_the_feed_notices_a_rollback() {
+    let right = "apples = 3\npears = 5\nthe history has changed: begin anew from {\"apples\": 3}\n\
+        plums = 8\n";
+    assert_eq!(printed("feed"), right);
+}
+
 /// One process of an example; it dies with the test.
 pub(super) struct Process(Child);
 

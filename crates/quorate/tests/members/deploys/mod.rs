@@ -11,6 +11,7 @@ use std::io::Write;
 use quorate::{
     AsyncMachine, Error, FatalKind, MemberRole, OnRuntime, Recovery, ReplicaState, RestoreOptions,
 };
+use quorate_testkit::{Random, Simulation, Workload};
 use serde::{Deserialize, Serialize};
 
 use super::{cluster::*, *};
@@ -285,4 +286,42 @@ async fn async_machine_has_a_version() {
     member.raise_version(1).await.unwrap();
     assert_eq!(member.propose(&1).await, Ok(1));
     member.stop_async().await.unwrap();
+}
+
+struct FirstClients;
+
+impl Workload for FirstClients {
+    type Machine = first::Ledger;
+
+    fn machine(&self) -> first::Ledger {
+        first::Ledger::default()
+    }
+
+    fn command(&self, random: &mut Random) -> first::Deposit {
+        first::Deposit { account: random.below(3).to_string(), amount: random.below(20_000) }
+    }
+}
+
+struct SecondClients;
+
+impl Workload for SecondClients {
+    type Machine = second::Ledger;
+
+    fn machine(&self) -> second::Ledger {
+        second::Ledger::default()
+    }
+
+    fn command(&self, random: &mut Random) -> second::Deposit {
+        let first::Deposit { account, amount } = FirstClients.command(random);
+        second::Deposit { account, amount, note: random.percent(30).then(|| "thanks".into()) }
+    }
+
+    fn read(&self, ledger: &second::Ledger, _: &mut Random) -> String {
+        format!("{:?} {:?}", ledger.balances, ledger.notes)
+    }
+}
+
+#[test]
+fn releases_of_the_guide_pass_a_simulated_deploy() {
+    Simulation::new(SecondClients).members(3..=3).seeds(0..2).check_deploy_from(FirstClients);
 }
