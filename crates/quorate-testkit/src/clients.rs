@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use quorate::{Error, RequestId, StateMachine, simulation};
 
 use crate::{
-    AnswerOf, Random, Test,
-    deploy,
+    AnswerOf, Random, Test, deploy,
     draft::MS,
     failure::Breach,
     judge::Read,
@@ -161,7 +160,8 @@ impl<T: Test> World<'_, T> {
         let floor = self.judges.of(group).acknowledged();
         let question = Question { number: asked, group, floor, random: random.clone() };
         if let Some(session) = client.session.as_mut().filter(|_| !is_read) {
-            session.unanswered = Some((question, deploy::command(self.test, runs_earlier, &mut random)));
+            session.unanswered =
+                Some((question, deploy::command(self.test, runs_earlier, &mut random)));
             return self.ask_once(number);
         }
         client.question = Some(question);

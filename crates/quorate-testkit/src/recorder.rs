@@ -113,7 +113,15 @@ impl<M: StateMachine> Recorder<M> {
         let snapshot = has_snapshot.then(|| snapshots::of(&*self.machine()).ok()).flatten();
         let before = std::mem::replace(&mut self.state.lock().index, index);
         let Self { member, restored, version, .. } = *self;
-        self.records.lock().push(Record { member, before, index, restored, version, what, snapshot });
+        self.records.lock().push(Record {
+            member,
+            before,
+            index,
+            restored,
+            version,
+            what,
+            snapshot,
+        });
     }
 }
 

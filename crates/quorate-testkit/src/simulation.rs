@@ -5,7 +5,9 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use crate::{Failure, Plan, Test, Workload, cut, draft::Draft, releases::Releases, workload::Encoded, world};
+use crate::{
+    Failure, Plan, Test, Workload, cut, draft::Draft, releases::Releases, workload::Encoded, world,
+};
 
 /// Runs a [`Workload`] in simulated clusters, one for each seed.
 #[must_use = "nothing runs until `check` or `judge` is called"]

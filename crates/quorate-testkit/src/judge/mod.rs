@@ -16,7 +16,7 @@ use quorate::StateMachine;
 
 pub(crate) use self::groups::Judges;
 use crate::{
-    AnswerOf, Model, Random, Test,
+    AnswerOf, Model, Random, Test, deploy,
     evidence::{difference, state_difference},
     failure::{Breach, Promise},
     recorder::{Record, Records, Told, What},
@@ -28,6 +28,8 @@ use crate::{
 struct Entry<A> {
     index: u64,
     proposal: u64,
+    /// The group's version at the command.
+    version: u32,
     command: Vec<u8>,
     answer: A,
     snapshot: Vec<u8>,
@@ -50,6 +52,8 @@ pub(crate) struct Read {
 pub(crate) struct Judge<'a, T: Test> {
     test: &'a T,
     random: Random,
+    /// Whether members may run an earlier release than the reference state machine.
+    is_mixed: bool,
     /// The members' records that have not been checked yet.
     pub(crate) records: Records<AnswerOf<T>>,
     log: Vec<Entry<AnswerOf<T>>>,
@@ -76,6 +80,7 @@ impl<'a, T: Test> Judge<'a, T> {
         Self {
             test,
             random,
+            is_mixed: test.earlier_machine().is_some(),
             records: Arc::default(),
             log: Vec::new(),
             places: BTreeMap::new(),
@@ -104,6 +109,20 @@ impl<'a, T: Test> Judge<'a, T> {
         self.plain.applied_on_disk().is_some()
     }
 
+    pub(crate) fn declared_version(&self) -> u32 {
+        self.plain.declared_version()
+    }
+
+    /// A member's snapshot as the reference state machine's release writes that state.
+    fn comparable(&self, snapshot: Vec<u8>) -> Result<Vec<u8>, Breach> {
+        if !self.is_mixed {
+            return Ok(snapshot);
+        }
+        let mut machine = self.test.machine();
+        deploy::convert(&mut machine, self.last(), &snapshot)?;
+        snapshots::of(&machine)
+    }
+
     pub(crate) fn has_sessions(&self) -> bool {
         self.plain.answer_codec().is_some()
     }
@@ -115,7 +134,7 @@ impl<'a, T: Test> Judge<'a, T> {
         let entry = self.log.iter().rfind(|entry| entry.index <= applied);
         let right = entry
             .map_or_else(|| snapshots::of(&self.test.machine()), |it| Ok(it.snapshot.clone()))?;
-        let found = snapshots::of(machine)?;
+        let found = self.comparable(snapshots::of(machine)?)?;
         if found != right {
             let place = format!("{who}, and reports index {applied}");
             let evidence = state_difference(&place, ("its state", &found), ("the log's", &right));
@@ -145,13 +164,20 @@ impl<'a, T: Test> Judge<'a, T> {
 
     fn take(&mut self, record: Record<AnswerOf<T>>) -> Result<(), Breach> {
         let member = record.member + 1;
+        let snapshot = record.snapshot.map(|it| self.comparable(it)).transpose()?;
         match record.what {
             What::Applied(proposal, command, answer) => {
                 let is_new = record.index > self.last();
                 if is_new {
-                    self.append(record.index, proposal, &command)?;
+                    self.append(record.index, proposal, record.version, &command)?;
                 }
                 let entry = self.entry(member, record.before, record.index, proposal)?;
+                if record.version != entry.version {
+                    let place = format!("The group's versions differ at index {}", record.index);
+                    let found = (&*format!("member {member}"), &record.version);
+                    let evidence = difference(&place, found, ("its peers", &entry.version));
+                    return Err(Breach::new(Promise::Deterministic, evidence));
+                }
                 let of = if record.restored.is_some() {
                     Promise::RoundTrip
                 } else {
@@ -163,14 +189,14 @@ impl<'a, T: Test> Judge<'a, T> {
                 };
                 let command = self.test.show(&command);
                 let place = format!("index {}, `{command}`", record.index);
-                compare(of, &place, &who, &answer, record.snapshot.as_deref(), entry)?;
+                compare(of, &place, &who, &answer, snapshot.as_deref(), entry)?;
                 if is_new { self.rehearse() } else { Ok(()) }
             }
             What::Restored(given) => {
                 self.restores.push((record.member, record.index));
                 let place =
                     format!("member {member} restored a snapshot of index {}", record.index);
-                same_snapshot(&place, &given, &record.snapshot.unwrap_or_default())
+                same_snapshot(&place, &self.comparable(given)?, &snapshot.unwrap_or_default())
             }
         }
     }
@@ -204,7 +230,13 @@ impl<'a, T: Test> Judge<'a, T> {
     }
 
     /// Appends a command that no member has applied before.
-    fn append(&mut self, index: u64, proposal: u64, command: &[u8]) -> Result<(), Breach> {
+    fn append(
+        &mut self,
+        index: u64,
+        proposal: u64,
+        version: u32,
+        command: &[u8],
+    ) -> Result<(), Breach> {
         if let Some(first) = self.places.insert(proposal, index) {
             let evidence =
                 format!("a command was proposed once, and applied at {first} and {index}");
@@ -212,6 +244,7 @@ impl<'a, T: Test> Judge<'a, T> {
         }
         self.not_refused(proposal)?;
         let frozen = (index % 2 == 1).then(|| self.plain.freeze_state());
+        self.plain.enter_version(version);
         let answer = self.plain.apply(index, command);
         if let Some((frozen, before)) = frozen.zip(self.log.last()) {
             let written = snapshots::write(frozen)?;
@@ -226,22 +259,31 @@ impl<'a, T: Test> Judge<'a, T> {
             }
         }
         let snapshot = snapshots::of(&self.plain)?;
-        self.log.push(Entry { index, proposal, command: command.to_vec(), answer, snapshot });
+        self.log.push(Entry {
+            index,
+            proposal,
+            version,
+            command: command.to_vec(),
+            answer,
+            snapshot,
+        });
         Ok(())
     }
 
     /// Checks the newest command against the restored state machine and against the model.
     fn rehearse(&mut self) -> Result<(), Breach> {
         let Some(entry) = self.log.last() else { return Ok(()) };
-        let Entry { index, command, .. } = entry;
+        let Entry { index, version, command, .. } = entry;
         let place = format!("index {index}, `{}`", self.test.show(command));
         if self.follows > 0 {
             self.follows -= 1;
+            self.restored.enter_version(*version);
             let answer = self.restored.apply(*index, command);
             let snapshot = snapshots::of(&self.restored)?;
             let who = "a machine that restored a snapshot";
             compare(Promise::RoundTrip, &place, who, &answer, Some(&snapshot), entry)?;
         }
+        self.model.enter_version(*version);
         let right = self.model.apply(*index, command);
         if right != entry.answer {
             let found = ("the answer", &entry.answer);
@@ -345,6 +387,8 @@ impl<'a, T: Test> Judge<'a, T> {
         let mut log = self.log.iter().peekable();
         for read in &self.reads {
             while let Some(entry) = log.next_if(|entry| entry.index <= read.index) {
+                machine.enter_version(entry.version);
+                model.enter_version(entry.version);
                 machine.apply(entry.index, &entry.command);
                 model.apply(entry.index, &entry.command);
             }

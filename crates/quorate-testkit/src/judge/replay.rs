@@ -26,8 +26,10 @@ impl<T: Test> Judge<'_, T> {
         }
         let mut machine = self.test.machine();
         let mut done = 0;
-        while done < self.log.len() {
-            let end = self.log.len().min(done + 1 + self.random.position(largest));
+        while let Some(first) = self.log.get(done) {
+            // No batch spans a raise.
+            let raised = self.log.partition_point(|entry| entry.version <= first.version);
+            let end = raised.min(done + 1 + self.random.position(largest));
             (machine, done) = (self.replay_batch(machine, done, end)?, end);
         }
         if self.is_on_disk() { self.interrupt_restore() } else { Ok(()) }
@@ -46,6 +48,7 @@ impl<T: Test> Judge<'_, T> {
             let batch: Vec<_> = entries.iter().map(|it| (it.index, &*it.command)).collect();
             let place = format!("a batch of {} up to index {}", batch.len(), last.index);
             let mut answers = Vec::new();
+            machine.enter_version(last.version);
             if let Some(outcome) = crash_at(point, || machine.try_apply_batch(&batch, &mut answers))
             {
                 outcome.map_err(failed(&place))?;
