@@ -10,7 +10,10 @@
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use quorate::{Batch, BoxError, Config, Error, Machine, MessagePack, Recovery, Replica, Start};
 use serde::{Deserialize, Serialize};
@@ -18,6 +21,8 @@ use serde::{Deserialize, Serialize};
 const GROUP: u64 = 7;
 /// A subscriber that lags by more changes than this begins anew.
 const CHANGES_MAX: usize = 1_000;
+/// The pause while a recovery replaces the replica.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// A point in a history. The index alone would not do: a forced cluster uses indexes again.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -99,7 +104,7 @@ async fn next_update(member: &Replica<Store>, cursor: Cursor) -> Result<(Update,
         match attempt.await {
             // The group is idle, has no leader, or is being recovered.
             Err(Error::Timeout | Error::NoLeader | Error::Unknown(_)) => {}
-            Err(Error::NotHere) if is_placed_here(member) => tokio::task::yield_now().await,
+            Err(Error::NotHere) if is_placed_here(member) => tokio::time::sleep(PAUSE).await,
             outcome => return outcome,
         }
     }

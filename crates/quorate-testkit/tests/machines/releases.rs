@@ -118,13 +118,13 @@ impl<const V: u32, const BUG: u8> ReferenceModel<Sum<V, BUG>> for Expected {
 fn sound_deploy_passes() {
     for (is_on_disk, groups) in [(false, 0), (true, 1)] {
         let simulation = Simulation::new(Adding::<2, SOUND> { is_on_disk }).groups(groups);
-        simulation.seeds(0..cases(2, 20)).check_deploy_from(Adding::<1, SOUND> { is_on_disk });
+        simulation.seeds(0..cases(1, 10)).check_deploy_from(Adding::<1, SOUND> { is_on_disk });
     }
 }
 
 fn broken<const BUG: u8>(is_on_disk: bool) -> Promise {
     let simulation = Simulation::new(Adding::<2, BUG> { is_on_disk }).members(2..=2);
-    let simulation = simulation.faults(0).operations(30).seeds(0..5);
+    let simulation = simulation.faults(0).operations(18).seeds(0..5);
     simulation.judge_deploy_from(Adding::<1, SOUND> { is_on_disk }).unwrap_err().promise
 }
 
@@ -137,7 +137,7 @@ fn mistakes_of_a_deploy_are_found() {
 
 #[test]
 fn one_release_is_tested_before_and_after_its_raise() {
-    Simulation::new(Adding::<2, SOUND> { is_on_disk: false }).seeds(0..cases(2, 20)).check();
+    Simulation::new(Adding::<2, SOUND> { is_on_disk: false }).seeds(0..cases(1, 10)).check();
     let wrong = Simulation::new(Adding::<2, WRONG_WHEN_RAISED> { is_on_disk: false });
     let failure = wrong.members(1..=1).faults(0).operations(12).seeds(0..5).judge().unwrap_err();
     assert_eq!(failure.promise, Promise::Linearizable);

@@ -36,7 +36,8 @@ impl Versions {
 
 impl<M: StateMachine> Member<M> {
     /// The group's version, as far as this member has applied the log. It is 0 until it is
-    /// [raised](Self::raise_version). Commands up to this version can be proposed.
+    /// [raised](Self::raise_version). Commands up to this version can be proposed. A witness
+    /// learns of no raise.
     pub fn version(&self) -> u32 {
         self.0.state.group.versions.applied()
     }

@@ -323,5 +323,6 @@ impl Workload for SecondClients {
 
 #[test]
 fn releases_of_the_guide_pass_a_simulated_deploy() {
-    Simulation::new(SecondClients).members(3..=3).seeds(0..2).check_deploy_from(FirstClients);
+    let simulation = Simulation::new(SecondClients).members(3..=3).operations(60);
+    simulation.seeds(0..quorate_test_support::cases(1, 10)).check_deploy_from(FirstClients);
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate::{Error, RequestId};
-use quorate_test_support::Wait;
+use quorate_test_support::{Wait, wait_until};
 use serde::{Deserialize, Serialize};
 
 use super::{first, second, *};
@@ -18,8 +18,8 @@ use super::{first, second, *};
 /// The test runs its own program again with this variable, which makes that a member.
 const MEMBER: &str = "QUORATE_TEST_MEMBER";
 const TEST: &str = "deploys::processes::three_processes_roll_forward_and_back_under_load";
-/// The deposits between two steps. The logs are cut meanwhile, so a member returns to a snapshot.
-const DEPOSITS: u64 = 24;
+/// The deposits between two steps, which are more than a log keeps behind a snapshot.
+const DEPOSITS: u64 = 12;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Release {
@@ -42,6 +42,8 @@ enum Request {
     Raise,
     /// Asks for the sum of all balances, and the number of notes.
     Totals,
+    /// Takes a snapshot, and asks for the number of those that the member got from a leader.
+    Snapshot,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -52,6 +54,7 @@ enum Reply {
     Raised,
     OlderProgram(u64),
     Totals(u64, usize),
+    Installed(u64),
     Retry(String),
 }
 
@@ -89,6 +92,9 @@ fn answer<S: Service>(replica: &Replica<S>, request: Request) -> Reply {
             block_on(replica.propose(&deposit).session(id)).map(Reply::Balance)
         }
         Request::Raise => block_on(replica.raise_version(1)).map(|()| Reply::Raised),
+        Request::Snapshot => block_on(replica.read(|_| ()))
+            .and_then(|()| block_on(replica.take_snapshot()))
+            .map(|_| Reply::Installed(metric(replica, "quorate_snapshots_installed_total"))),
         Request::Totals => block_on(replica.read(S::totals)),
     };
     match outcome {
@@ -216,10 +222,7 @@ fn three_processes_roll_forward_and_back_under_load() {
     let total = &AtomicU64::new(0);
     let await_deposits = || {
         let wanted = total.load(SeqCst) + DEPOSITS;
-        let wait = Wait::begin();
-        while total.load(SeqCst) < wanted {
-            wait.pause("the clients make no progress");
-        }
+        wait_until("the clients deposit", || total.load(SeqCst) >= wanted);
     };
     thread::scope(|scope| {
         let _ends_load = EndsLoad(is_over);
@@ -235,8 +238,13 @@ fn three_processes_roll_forward_and_back_under_load() {
                 }
                 process.stop();
                 await_deposits();
+                for other in (1..=3).filter(|other| *other != id) {
+                    setup.ask(&[other], &Request::Snapshot);
+                }
                 *process = setup.spawn(id, release);
-                assert!(matches!(setup.ask(&[id], &Request::Totals), Reply::Totals(_, 0)));
+                wait_until("the member gets a snapshot", || {
+                    setup.ask(&[id], &Request::Snapshot) != Reply::Installed(0)
+                });
             }
         }
         assert_eq!(setup.ask(&[1], &Request::Raise), Reply::Raised);
