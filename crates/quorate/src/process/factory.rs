@@ -17,7 +17,7 @@ use crate::{
     BoxError, Config, FrozenState, StateMachine,
     fatal::MachineCall,
     machine::discard,
-    replicated::{Provenance, library_state, loading},
+    replicated::{Provenance, library_state, loading, versions},
     snapshot::{self, SnapshotFile},
 };
 
@@ -30,7 +30,8 @@ pub(crate) trait Unopened: Send {
     -> anyhow::Result<Box<dyn Applier>>;
     /// Gives a state on disk its `owner`, and returns the index and the owner that it has stored.
     fn position(&mut self, owner: u64) -> Option<(u64, u64)>;
-    fn freeze(&mut self, group: GroupId, index: u64) -> anyhow::Result<FrozenState>;
+    /// Freezes a state of this `version`. An older program would leave out what it does not know.
+    fn freeze(&mut self, group: GroupId, index: u64, version: u32) -> anyhow::Result<FrozenState>;
     /// Restores a snapshot and applies its tail.
     fn try_file(&mut self, group: GroupId, file: &SnapshotFile) -> anyhow::Result<()>;
     /// Makes the state in `file` durable as that of `index`.
@@ -67,8 +68,9 @@ impl<M: StateMachine> Unopened for Fresh<M> {
         Some((machine.applied_on_disk()?, stored))
     }
 
-    fn freeze(&mut self, group: GroupId, index: u64) -> anyhow::Result<FrozenState> {
+    fn freeze(&mut self, group: GroupId, index: u64, version: u32) -> anyhow::Result<FrozenState> {
         let machine = self.machine()?;
+        versions::check(machine, group, version)?;
         MachineCall::snapshot(group, index).run(|| machine.freeze_state())
     }
 

@@ -271,7 +271,8 @@ impl Process {
             };
             Provenance::of(self, group).check_start(index, owner)?;
             anyhow::ensure!(index >= head.given, "the state on disk is older than its log");
-            let state = (machine.freeze(id, index)?, index.max(head.applied.index.0));
+            let state =
+                (machine.freeze(id, index, copy.version()?)?, index.max(head.applied.index.0));
             copy.write(group, Some(state), path, 0)
         };
         match export() {

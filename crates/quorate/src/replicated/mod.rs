@@ -16,7 +16,7 @@ mod restores;
 mod sessions;
 mod shared;
 mod tail;
-mod versions;
+pub(crate) mod versions;
 
 use std::{
     cell::Cell,

@@ -16,7 +16,7 @@ use anyhow::Context;
 use quorate_node::Envelope;
 use quorate_raft::{EntryId, EntryKind, EntryRange, Index};
 
-use super::{SharedState, library_state};
+use super::{SharedState, library_state, versions};
 use crate::{
     FrozenState, StateMachine,
     command::Command,
@@ -112,6 +112,17 @@ impl StoredCopy {
     pub(crate) fn lacks_state(&self) -> bool {
         let has_state = self.file.as_ref().is_some_and(|file| file.replaces_state());
         !has_state && self.head.applied.index.0 > 0
+    }
+
+    /// The group's version after the last command.
+    pub(crate) fn version(&self) -> anyhow::Result<u32> {
+        let mut version = versions::highest_in(&self.head.library)?;
+        for command in self.commands() {
+            if let (_, _, Command::Raise(raised)) = command? {
+                version = version.max(raised);
+            }
+        }
+        Ok(version)
     }
 
     fn commands(&self) -> impl Iterator<Item = anyhow::Result<(u64, &[u8], Command<'_>)>> {

@@ -46,7 +46,7 @@ impl ReplicaVersions {
 }
 
 /// Checks that `machine` may run in a group of this `version`.
-pub(super) fn check(
+pub(crate) fn check(
     machine: &impl StateMachine,
     group: GroupId,
     version: u32,
@@ -69,13 +69,18 @@ pub(super) fn check_file(
     group: GroupId,
     file: &SnapshotFile,
 ) -> anyhow::Result<()> {
-    let (tail, library) = library_state::split_tail(&file.head.library)?;
+    check(machine, group, highest_in(&file.head.library)?)
+}
+
+/// The version that the library's part of a snapshot reaches, with the commands behind its state.
+pub(super) fn highest_in(library: &[u8]) -> anyhow::Result<u32> {
+    let (tail, library) = library_state::split_tail(library)?;
     let commands = tail.iter().flat_map(|tail| &tail.commands);
     let raises = commands.filter_map(|(_, command)| {
         let Command::Raise(version) = Command::decode(command)? else { return None };
         Some(version)
     });
-    check(machine, group, raises.fold(library_state::decode(library)?.1.version, u32::max))
+    Ok(raises.fold(library_state::decode(library)?.1.version, u32::max))
 }
 
 #[cfg(test)]

@@ -229,6 +229,69 @@ async fn raise_among_the_commands_of_a_backup_is_seen_before_any_is_applied() {
     assert_eq!(history(&restored).await, [0, 2, 2]);
 }
 
+/// A program of version `V` whose database holds only its position.
+struct Stored<const V: u32>(Arc<Mutex<LogPosition>>);
+
+impl<const V: u32> Machine for Stored<V> {
+    type Command = u32;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
+
+    const VERSION: u32 = V;
+
+    fn apply(&mut self, batch: Batch<u32>) -> Result<Vec<()>, BoxError> {
+        *self.0.lock().unwrap() = batch.position();
+        Ok(batch.map(|_, _| ()))
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        Ok(FrozenState::new(|_| Ok(())))
+    }
+
+    fn restore(&mut self, _: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
+        *self.0.lock().unwrap() = position;
+        Ok(())
+    }
+
+    fn position(&self) -> Option<LogPosition> {
+        Some(*self.0.lock().unwrap())
+    }
+
+    fn sync(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn older_program_neither_copies_nor_overwrites_a_newer_database() {
+    for has_raise_in_snapshot in [false, true] {
+        let cluster = Cluster::new(28781, 1);
+        let before = cluster.root.path().join("before");
+        let database = Arc::<Mutex<LogPosition>>::default();
+        let [for_new, for_old] = [(); 2].map(|()| Arc::clone(&database));
+        let config = || cluster.config(1).snapshot_count(10_000);
+        let member = run::<0>(config().groups(move |_| Ok(Stored::<2>(Arc::clone(&for_new)))));
+        member.create_group(7, &[1]).await.unwrap();
+        let shard = member.replica::<Stored<2>>(7).await.unwrap();
+        shard.propose(&0).await.unwrap();
+        shard.take_snapshot().await.unwrap();
+        shard.backup(&before).await.unwrap();
+        shard.raise_version(2).await.unwrap();
+        shard.propose(&0).await.unwrap();
+        if has_raise_in_snapshot {
+            shard.take_snapshot().await.unwrap();
+        }
+        drop((member, shard));
+        let position = *database.lock().unwrap();
+        let member = run::<0>(config().groups(move |_| Ok(Stored::<1>(Arc::clone(&for_old)))));
+        until(async || member.group_status(7).is_some_and(|it| it.failure.is_some())).await;
+        let refusal = member.recover(7, Recovery::RollBack, &before).await.unwrap_err();
+        assert!(refusal.to_string().contains("raised to version 2"), "{refusal}");
+        assert_eq!(*database.lock().unwrap(), position);
+    }
+}
+
 #[tokio::test]
 async fn witness_needs_no_version() {
     let cluster = Cluster::new(28779, 2);
