@@ -124,7 +124,7 @@ fn sound_deploy_passes() {
 
 fn broken<const BUG: u8>(is_on_disk: bool) -> Promise {
     let simulation = Simulation::new(Adding::<2, BUG> { is_on_disk }).members(2..=2);
-    let simulation = simulation.faults(0).operations(18).seeds(0..5);
+    let simulation = simulation.faults(0).operations(30).seeds(0..20);
     simulation.judge_deploy_from(Adding::<1, SOUND> { is_on_disk }).unwrap_err().promise
 }
 
