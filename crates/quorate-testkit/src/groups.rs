@@ -16,13 +16,15 @@ impl<T: Test> World<'_, T> {
     /// so that is found here.
     pub(crate) fn watch_replicas(&mut self, number: usize) -> Result<(), Breach> {
         let member = self.members.get_mut(number);
+        let has_lost_log = self.operator.lost_log == Some(number);
         let Some(running) = member.and_then(|member| member.running.as_mut()) else {
             return Ok(());
         };
         for status in running.member.group_statuses().into_iter().filter(|it| it.id != 0) {
             let group = status.id;
             let id = running.member.id();
-            let is_drawn = |text: String| text.contains(BUSY) || text.contains(BROKEN);
+            let is_drawn =
+                |text: String| text.contains(BUSY) || text.contains(BROKEN) || has_lost_log;
             if let Some(error) = status.failure.filter(|it| !is_drawn(it.to_string())) {
                 let evidence = format!("the replica at member {id} failed: {error}");
                 return Err(Breach::new(Promise::Survives, evidence).of_group(group));

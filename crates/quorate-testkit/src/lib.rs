@@ -74,7 +74,9 @@
 //! member during a move. An acknowledged command must survive, unless the call that lost it says so.
 //! Members return from a recovery with a backlog, and must not serve the old group. Groups whose
 //! replicas have failed are rolled back and the rollback is undone, with slow snapshots, with a
-//! backup that the state machine refuses, and with calls that are cut off and repeated.
+//! backup that the state machine refuses, and with calls that are cut off and repeated. Links
+//! break in one direction or both while a member restarts or recovers a group, and a member loses
+//! its log while it keeps its state on disk.
 //!
 //! A state machine with a [`VERSION`](quorate::Machine::VERSION) has its groups raised to it during
 //! each run. [`Simulation::check_deploy_from`] mixes two releases of it in one cluster.

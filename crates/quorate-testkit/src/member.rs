@@ -89,6 +89,8 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     pub(crate) busy_until: u64,
     /// The time for which its next process keeps a deleted replica.
     pub(crate) keeps_set_aside: Duration,
+    /// The command version that it announces, if it stands for an earlier release.
+    pub(crate) announces: Option<u8>,
 }
 
 /// A member's running process.
@@ -139,6 +141,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             backlog_until: 0,
             busy_until: 0,
             keeps_set_aside: SET_ASIDE,
+            announces: None,
         }
     }
 

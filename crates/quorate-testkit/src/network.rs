@@ -70,8 +70,11 @@ impl<T: Test> World<'_, T> {
 
     /// Schedules a member's connection to `peer`, if both run.
     pub(crate) fn introduce(&mut self, number: usize, peer: usize) {
-        let peer_info =
-            self.members.get(peer).and_then(|peer| Some((peer.id, peer.host()?.peer_info())));
+        let peer_info = self.members.get(peer).and_then(|peer| {
+            let info = peer.host()?.peer_info();
+            let command_version = peer.announces.unwrap_or(info.command_version);
+            Some((peer.id, PeerInfo { command_version, ..info }))
+        });
         let boot = self.members.get(number).map_or(0, |member| member.boots);
         if let Some((id, peer_info)) = peer_info {
             let at = self.now + self.random.within(MS, 20 * MS);

@@ -35,13 +35,23 @@ pub(crate) struct Operator {
     pub(crate) done_at: u64,
     /// The member that is removed in a disaster.
     pub(crate) leaving: Option<usize>,
+    /// The member that keeps a state without its log in a disaster, so that its replica fails.
+    pub(crate) lost_log: Option<usize>,
 }
 
 impl Operator {
     /// An operator whose first steps create the groups.
     pub(crate) fn new(draft: &Draft) -> Self {
         let (placement, steps) = Placement::new(draft);
-        Self { steps: steps.into(), placement, calls: None, error: None, done_at: 0, leaving: None }
+        Self {
+            steps: steps.into(),
+            placement,
+            calls: None,
+            error: None,
+            done_at: 0,
+            leaving: None,
+            lost_log: None,
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {

@@ -423,6 +423,8 @@ impl<'a, T: Test> World<'a, T> {
 }
 
 #[cfg(test)]
+mod recovery_tests;
+#[cfg(test)]
 mod sharing_tests;
 #[cfg(test)]
 mod tests;

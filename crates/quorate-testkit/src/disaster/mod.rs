@@ -9,6 +9,8 @@
 //! the same state.
 
 mod acts;
+mod links;
+mod lost_log;
 mod rollback;
 
 use std::{
@@ -76,6 +78,8 @@ pub(crate) fn play<T: Test>(world: &mut World<'_, T>) -> Result<(), Breach> {
     }
     let outcome = match this.random.position(count.min(4) - 1) {
         _ if count > 2 && this.world.draft.seed % 7 == 5 => this.return_after_discard(),
+        _ if count > 2 && this.world.draft.seed % 11 == 8 => this.break_links(),
+        _ if count > 2 && this.world.draft.seed % 13 == 9 => this.lose_log(),
         0 => this.force(),
         1 => this.recover(),
         _ => this.remove_during_move(),

@@ -48,7 +48,7 @@ impl Test for Counting {
 }
 
 /// [`Count`] on a disk that loses nothing, with the index of its last command.
-struct StoredCount(u64, Count);
+pub(super) struct StoredCount(u64, Count);
 
 impl StateMachine for StoredCount {
     type Answer = u64;
@@ -80,7 +80,7 @@ impl StateMachine for StoredCount {
     }
 }
 
-struct Storing;
+pub(super) struct Storing;
 
 impl Test for Storing {
     type Machine = StoredCount;

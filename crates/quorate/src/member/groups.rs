@@ -263,17 +263,20 @@ impl<M: StateMachine> Member<M> {
         self.until_deleted(id).await
     }
 
-    /// Removes the group `id` from the cluster for good. First the members that answer
-    /// [set a copy of their replica aside](crate::Config::keep_set_aside). The call returns when
-    /// the log is deleted here. The other members do the same when they learn of it, and their
-    /// calls then return [`Error::GroupRemoved`]. The group needs no majority for that. The id
-    /// cannot be used again. The call is safe to repeat and to cancel.
+    /// Removes the group `id` from the cluster for good. First the group stops serving, and the
+    /// members that run [set a copy of their replica aside](crate::Config::keep_set_aside). The call
+    /// returns when the log is deleted here. The other members do the same when they learn of it,
+    /// and their calls then return [`Error::GroupRemoved`]. The group needs no majority for that.
+    /// The id cannot be used again. The call is safe to repeat and to cancel.
+    ///
+    /// The cluster records how far each copy reaches, so [`Recovery::Create`](crate::Recovery)
+    /// refuses one that may lack acknowledged commands.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for group 0, for an unknown group, or if a member cannot write its copy.
+    /// [`Error::Invalid`] for group 0, for an unknown group, if a member cannot write its copy, or
+    /// if it cannot add its state on disk, and no other member has saved as much.
     pub async fn remove_group(&self, id: u64) -> Result<(), Error> {
-        self.copy_before_removal(id).await?;
-        self.change(|| Ok(Change::RemoveGroup(id))).await?;
+        self.record_removal(id).await?;
         self.until_deleted(id).await
     }
 

@@ -1,9 +1,12 @@
 //! Gives one group the state of a backup, while the others run.
 //!
-//! The call holds the group, has every running member copy its replica, and tries the backup. Only
-//! then does one entry of group 0 end the old timeline and begin the new one.
+//! The call holds the group, waits until every running member has copied its replica, and tries the
+//! backup. Only then does one entry of group 0 end the old timeline and begin the new one.
+//!
+//! The members [answer in that log](super::polling). While one of them runs release 0.5.0, the
+//! caller asks each one itself, and goes by its own hearing.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{anyhow, bail, ensure};
 use quorate_raft::{EntryId, GroupId, NodeId};
@@ -11,9 +14,10 @@ use quorate_raft::{EntryId, GroupId, NodeId};
 use super::Member;
 use crate::{
     BoxError, Error, FatalError, StateMachine,
+    codec::Decoder,
     command::RESTORES_VERSION,
-    process::{HANGS, Progress, Question, Standing},
-    replicated::{Change, NOBODY, OVERTAKEN, Record, Records, RestoreChange},
+    process::{HANGS, Progress, Question},
+    replicated::{Change, NOBODY, OBJECTED, OVERTAKEN, PollChange, RestoreChange, Standing},
     startup::GroupBackup,
 };
 
@@ -21,13 +25,17 @@ const ROLL_BACK_ADVICE: &str = "To give up what the file lacks, use `Recovery::R
 /// A group that has a majority elects a leader within so many election timeouts.
 const LEADER_ELECTION_TIMEOUTS: u32 = 3;
 
+/// What each member with a replica has of a group.
+pub(super) type Standings = BTreeMap<NodeId, Standing>;
+
 /// What [`Member::recover`] may replace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Recovery {
     /// Nothing: the id is new, or that of a [lost](Error::GroupLost) group. The file may be of any
     /// further group, so this also serves to look at a backup. It is refused if a replica of the
-    /// lost group is newer than the file.
+    /// lost group is newer than the file, or if the file is a member's copy of a removed group, and
+    /// may lack acknowledged commands.
     Create,
     /// A group that has no running majority. The file is usually from
     /// [`backup_stale`](Member::backup_stale) at a survivor. **Commands that only the lost members
@@ -38,7 +46,8 @@ pub enum Recovery {
     /// or from before the group's last move, rebuild or recovery.
     LostMajority,
     /// Any group, also one that runs. **Every command that the file lacks is given up,** and stays
-    /// only in the members' folders `set-aside`.
+    /// only in the members' folders `set-aside`. With a new id, it takes any file of a removed
+    /// group.
     RollBack,
 }
 
@@ -81,9 +90,14 @@ fn boxed(error: anyhow::Error) -> BoxError {
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Gives the group `id` the state and the sessions in one group's `backup`, on this member
-    /// alone. [Move](Self::set_group_members) it next, and take new handles. Indexes go on from
-    /// this member's clock, in microseconds since 1970. It needs a majority of group 0.
+    /// Gives the group `id` the state and the sessions in one group's `backup`. Take new handles
+    /// afterwards. Indexes go on from this member's clock, in microseconds since 1970. It needs a
+    /// majority of group 0.
+    ///
+    /// The group begins on this member, and then fills the members that it had before:
+    /// [`group_moved`](Self::group_moved) waits for that. A new or lost group stays on this member
+    /// alone until you [move](Self::set_group_members) it, and so does any group while a member
+    /// runs release 0.5.0.
     ///
     /// The group's calls wait while every running member [sets a copy of its replica
     /// aside](crate::Config::keep_set_aside), and a state machine from the
@@ -120,8 +134,8 @@ impl<M: StateMachine> Member<M> {
         let served = self.until_done(id, node, Question::Recovery(call)).await;
         served.map_err(|error| RecoveryError::Interrupted(boxed(error)))?;
         // The others are fenced already. This lets an undo find their copies under the short name.
-        for member in self.all_members() {
-            if let Err(error) = self.until_done(id, member.node, Question::Recovery(call)).await {
+        for node in self.all_members() {
+            if let Err(error) = self.until_done(id, node, Question::Recovery(call)).await {
                 tracing::warn!(group = id, error = format!("{error:#}"), "an old replica stays");
             }
         }
@@ -152,24 +166,81 @@ impl<M: StateMachine> Member<M> {
         if how != Recovery::RollBack && self.is_restored(id, &backup).await? {
             return Ok(None);
         }
-        self.check_backup(id, how, &backup).await?;
-        let call = process.begin_call(process.draw()?);
-        let step = async |step| self.change(|| Ok(Change::Restore(id, step))).await;
-        step(RestoreChange::Hold { node: self.node(), call: call.number }).await?;
+        let is_polled = self.polls();
+        if self.check_backup(id, how, &backup)? {
+            // This spares a group that runs the hold. Only the answers under the hold are final.
+            self.check_newest(id, &backup, &self.ask_standings(id, is_polled).await?)?;
+        }
+        let live = process.begin_call(process.draw()?);
+        let call = live.number;
+        let node = self.node();
+        let hold = if is_polled {
+            Change::Poll(id, PollChange::Open { node, call, removes: false })
+        } else {
+            Change::Restore(id, RestoreChange::Hold { node, call })
+        };
+        self.change(|| Ok(hold)).await?;
+        let switched = self.switch_held(id, how, backup, call).await;
+        if switched.is_err() {
+            self.release(id, call).await;
+        }
+        switched.map(|()| Some((node, call)))
+    }
+
+    /// Lets the group go on. If this fails, the tick repeats it.
+    pub(super) async fn release(&self, id: u64, call: u64) {
+        let _ = self.change(|| Ok(Change::Restore(id, RestoreChange::Release { call }))).await;
+    }
+
+    /// Does all that can fail while the group is held, and then switches it.
+    async fn switch_held(
+        &self,
+        id: u64,
+        how: Recovery,
+        backup: Arc<GroupBackup>,
+        call: u64,
+    ) -> anyhow::Result<()> {
+        let records = self.process().records_or_seed();
+        let is_polled = records.poll(id, call).is_some();
         let source = backup.fingerprint;
-        let is_repeated = backup.origin_in(id, &process.records_or_seed()).is_some();
-        let keeps_undo = is_repeated || backup.is_undo_of(id);
-        match self.prepare(id, how, backup, call.number).await {
-            Ok(base) => {
-                step(RestoreChange::Switch { call: call.number, source, base, keeps_undo }).await?;
-            }
-            Err(error) => {
-                // If this fails, the tick repeats it.
-                let _ = step(RestoreChange::Release { call: call.number }).await;
-                return Err(error);
+        let keeps_undo = backup.origin_in(id, &records).is_some() || backup.is_undo_of(id);
+        let mut newest = self.hear_members(id, how, &backup, call).await?;
+        let base = self.try_out(id, Arc::clone(&backup), call).await?;
+        if !is_polled {
+            let switch = RestoreChange::Switch { call, source, base, keeps_undo };
+            return Ok(self.change(|| Ok(Change::Restore(id, switch))).await?);
+        }
+        loop {
+            let switch = PollChange::Switch { call, source, base, keeps_undo, newest };
+            match self.change(|| Ok(Change::Poll(id, switch))).await {
+                // A member has returned during the trial.
+                Err(error) if error == OBJECTED => {
+                    newest = self.hear_members(id, how, &backup, call).await?
+                }
+                outcome => return Ok(outcome?),
             }
         }
-        Ok(Some((self.node(), call.number)))
+    }
+
+    /// Waits for the members' copies, and judges `backup` by what they have. Returns its last
+    /// entry, if it must be the newest.
+    async fn hear_members(
+        &self,
+        id: u64,
+        how: Recovery,
+        backup: &GroupBackup,
+        call: u64,
+    ) -> anyhow::Result<Option<EntryId>> {
+        let is_polled = self.process().records_or_seed().poll(id, call).is_some();
+        let standings = if is_polled {
+            self.until_answered(id, call).await?
+        } else {
+            self.until_all_done(id, call).await?
+        };
+        if !self.check_backup(id, how, backup)? {
+            return Ok(None);
+        }
+        self.check_newest(id, backup, &standings).map(|()| Some(backup.last()))
     }
 
     async fn open_backup(&self, path: &Path) -> anyhow::Result<GroupBackup> {
@@ -192,24 +263,23 @@ impl<M: StateMachine> Member<M> {
         Ok(true)
     }
 
-    /// Does all that can fail while the group is held. Returns the new timeline's first index.
-    async fn prepare(
-        &self,
-        id: u64,
-        how: Recovery,
-        backup: Arc<GroupBackup>,
-        call: u64,
-    ) -> anyhow::Result<u64> {
+    /// Asks each member that this one hears for its copy, and then for its standing.
+    async fn until_all_done(&self, id: u64, call: u64) -> anyhow::Result<Standings> {
         let members = self.all_members();
         // The first question begins each member's copy, so that they are made side by side.
-        for member in members.iter().filter(|it| !self.process().is_down(it.node)) {
-            self.process().ask(member.node, GroupId(id), Question::Recovery(call)).await;
+        for &node in &members {
+            if !self.process().is_down(node) {
+                self.process().ask(node, GroupId(id), Question::Recovery(call)).await;
+            }
         }
-        for member in members {
-            self.until_done(id, member.node, Question::Recovery(call)).await?;
+        for node in members {
+            self.until_done(id, node, Question::Recovery(call)).await?;
         }
-        // No running replica takes another entry now, so the answers are final.
-        self.check_backup(id, how, &backup).await?;
+        self.ask_standings(id, false).await
+    }
+
+    /// Stages the backup, and has a state machine try it. Returns the new timeline's first index.
+    async fn try_out(&self, id: u64, backup: Arc<GroupBackup>, call: u64) -> anyhow::Result<u64> {
         let process = Arc::clone(self.process());
         // The new replica waits for the old one here to close.
         if let Some(old) = process.group(GroupId(id)).and_then(|it| it.open_state()) {
@@ -237,18 +307,15 @@ impl<M: StateMachine> Member<M> {
             .await
     }
 
-    /// Checks that `how` allows `backup` to take the place of what the cluster has.
-    async fn check_backup(
-        &self,
-        id: u64,
-        how: Recovery,
-        backup: &GroupBackup,
-    ) -> anyhow::Result<()> {
+    /// Checks that `how` allows `backup` to take the place of what the records say. Returns whether
+    /// it must also be [the newest](Self::check_newest).
+    fn check_backup(&self, id: u64, how: Recovery, backup: &GroupBackup) -> anyhow::Result<bool> {
         let records = self.process().records_or_seed();
         let may_lead = records.members.iter().any(|it| it.node == self.node() && it.may_lead());
         ensure!(may_lead, Error::Invalid("make the call at a voter with data"));
         if how == Recovery::Create {
-            let Some(voters) = records.groups.get(&id) else { return Ok(()) };
+            backup.check_removed(&records)?;
+            let Some(voters) = records.groups.get(&id) else { return Ok(false) };
             ensure!(
                 records.is_lost(id),
                 Error::Invalid("the group exists: take a new id, or another kind of `Recovery`")
@@ -256,35 +323,39 @@ impl<M: StateMachine> Member<M> {
             // An interrupted call of an earlier release has claimed the group, and has no data.
             let has_replica = records.epoch(id) == 0 && voters.iter().any(|node| *node != NOBODY);
             if !has_replica && records.lineage(id).timeline == 0 {
-                return Ok(());
+                return Ok(false);
             }
         }
-        records.check_listed(id)?;
-        if how != Recovery::RollBack {
-            self.check_newest(id, backup, &records).await?;
+        let is_new = !records.groups.contains_key(&id);
+        if how == Recovery::RollBack && is_new && backup.removed_group(&records).is_some() {
+            return Ok(false);
         }
-        backup.check_group(id, &records)
+        records.check_listed(id)?;
+        if how == Recovery::RollBack {
+            backup.check_group(id, &records)?;
+        }
+        Ok(how != Recovery::RollBack)
     }
 
     /// Checks that the cluster knows of nothing newer than `backup`.
-    async fn check_newest(
+    fn check_newest(
         &self,
         id: u64,
         backup: &GroupBackup,
-        records: &Records,
+        standings: &Standings,
     ) -> anyhow::Result<()> {
+        let records = &self.process().records_or_seed();
         let last = backup.last();
         let mut newest = None::<(EntryId, bool, u64)>;
-        for member in &records.members {
-            let Some(standing) = self.standing_at(id, member).await? else { continue };
+        for (node, standing) in standings {
+            let member = self.process().number_of(*node).unwrap_or_default();
             ensure!(
                 !standing.leads,
-                "group {id} runs, and member {} leads it: call `Member::rebuild_group` where a \
-                 replica is damaged. {ROLL_BACK_ADVICE}",
-                member.id
+                "group {id} runs, and member {member} leads it: call `Member::rebuild_group` where \
+                 a replica is damaged. {ROLL_BACK_ADVICE}"
             );
             if standing.is_ahead_of(last) {
-                newest = newest.max(Some((standing.last, !member.node.is_witness(), member.id)));
+                newest = newest.max(Some((standing.last, !node.is_witness(), member)));
             }
         }
         if let Some(why) = backup.mismatch(id, records) {
@@ -293,7 +364,9 @@ impl<M: StateMachine> Member<M> {
                  {ROLL_BACK_ADVICE}"
             );
         }
-        let Some((found, has_data, member)) = newest else { return Ok(()) };
+        let Some((found, has_data, member)) = newest else {
+            return backup.check_group(id, records);
+        };
         let way = match (has_data, records.is_lost(id), records.lineage(id).timeline) {
             (false, ..) => "it is a witness, so start the voter that has these entries",
             (true, true, 0) => "call `Member::give_up_group` there, to go on with that replica",
@@ -308,10 +381,23 @@ impl<M: StateMachine> Member<M> {
         )
     }
 
-    /// What `member` has of the group. `None`: it is down, or has no replica.
-    async fn standing_at(&self, id: u64, member: &Record) -> anyhow::Result<Option<Standing>> {
-        let reply = self.ask_if_running(id, member.node, Question::Standing).await?;
-        Ok(reply.and_then(|reply| Standing::decode(&reply)))
+    /// What the members have of the group. With `is_hasty`, one that gives no answer at once is
+    /// left out; otherwise only one that is down.
+    async fn ask_standings(&self, id: u64, is_hasty: bool) -> anyhow::Result<Standings> {
+        let process = self.process();
+        let mut standings = Standings::new();
+        for node in self.all_members() {
+            let reply = if !is_hasty {
+                self.ask_if_running(id, node, Question::Standing).await?
+            } else if node == self.node() || !process.is_silent(node) {
+                process.ask(node, GroupId(id), Question::Standing).await
+            } else {
+                None
+            };
+            let standing = reply.and_then(|reply| Decoder::whole(&reply, Standing::decode));
+            standings.extend(standing.map(|it| (node, it)));
+        }
+        Ok(standings)
     }
 
     /// Asks `node` until it answers. `None` once it counts as down.
@@ -337,14 +423,15 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// How long a member that gives no answer is asked. One that has gone down is found out sooner.
-    fn patience(&self) -> Duration {
+    pub(super) fn patience(&self) -> Duration {
         let down_after = Duration::from_nanos(self.process().down_after_ns());
         self.process().config.call_timeout().max(down_after.saturating_mul(2))
     }
 
-    fn no_answer(&self, id: u64, node: NodeId) -> anyhow::Error {
+    pub(super) fn no_answer(&self, id: u64, node: NodeId) -> anyhow::Error {
         anyhow!(Error::Timeout).context(format!(
-            "member {} runs, but does not say what it has of group {id}: try again, or stop it",
+            "member {} runs, but does not say what it has of group {id}. It must reach the leader \
+             of group 0 for that: try again, transfer that leadership, or stop the member",
             self.process().number_of(node).unwrap_or_default()
         ))
     }
@@ -386,38 +473,10 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// This member, and then the others that may have a replica, removed ones too.
-    fn all_members(&self) -> Vec<Record> {
-        let mut members = self.process().records_or_seed().members.clone();
-        members.sort_by_key(|member| member.node != self.node());
-        members
-    }
-
-    /// Has each member that answers copy its replica of a group that is to be removed. Any other
-    /// keeps its replica until it has made that copy.
-    pub(super) async fn copy_before_removal(&self, id: u64) -> Result<(), Error> {
-        let process = self.process();
-        process.first.barrier().await?;
-        let records = process.records_or_seed();
-        if records.check_listed(id).is_err() {
-            return Ok(());
-        }
-        let question = Question::Removal(process.draw()?);
-        for member in self.all_members() {
-            while member.node == self.node() || !process.is_silent(member.node) {
-                let reply = process.ask(member.node, GroupId(id), question).await;
-                match reply.as_deref().and_then(Progress::decode) {
-                    Some(Progress::Busy) => {}
-                    Some(Progress::Failed(error)) => {
-                        tracing::error!(group = id, member = member.id, error, "a group stays");
-                        return Err(Error::Invalid(
-                            "a member cannot set its replica aside, for a reason that is logged: \
-                             mend that, or give the copy up with `Config::keep_set_aside`",
-                        ));
-                    }
-                    Some(Progress::Done | Progress::Behind(_)) | None => break,
-                }
-            }
-        }
-        Ok(())
+    pub(super) fn all_members(&self) -> Vec<NodeId> {
+        let records = self.process().records_or_seed();
+        let mut nodes: Vec<_> = records.members.iter().map(|it| it.node).collect();
+        nodes.sort_by_key(|node| *node != self.node());
+        nodes
     }
 }

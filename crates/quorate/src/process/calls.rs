@@ -18,10 +18,12 @@ use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
 use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
-use super::{Group, Process, addresses, notices, reports, restoring, retirement::Purpose, room};
+use super::{
+    Group, Process, addresses, notices, relay, reports, restoring, retirement::Purpose, room,
+};
 use crate::{
     codec::{Decoder, Encoder},
-    replicated::StateHash,
+    replicated::{Records, Standing, StateHash},
 };
 
 /// A request about one group.
@@ -58,25 +60,6 @@ impl Question {
             Self::Version => (12, 0),
         };
         Encoder::collect(|to| to.u8(kind).u64(group.0).u64(argument)).into()
-    }
-}
-
-/// What a member has of a group.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Standing {
-    /// Whether it leads, and has a state machine.
-    pub(crate) leads: bool,
-    /// The last entry of its log. The term is 0 if forcing has hidden it.
-    pub(crate) last: EntryId,
-}
-
-impl Standing {
-    pub(crate) fn decode(reply: &[u8]) -> Option<Self> {
-        Decoder::whole(reply, |from| Some(Self { leads: from.flag()?, last: from.entry()? }))
-    }
-
-    pub(crate) fn is_ahead_of(self, other: EntryId) -> bool {
-        if self.last.term == Term(0) { self.last.index > other.index } else { self.last > other }
     }
 }
 
@@ -178,6 +161,12 @@ impl Process {
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&room::KIND) => {
                 self.take_room(from, &body);
             }
+            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&relay::REQUEST) => {
+                self.read_records_for(from, &body);
+            }
+            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&relay::RECORDS) => {
+                self.take_records(&body);
+            }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);
                 self.serve(from, &body, move |body| {
@@ -194,7 +183,12 @@ impl Process {
     }
 
     /// Serves a request. An empty reply means that it cannot be answered here.
-    fn serve(&self, sender: NodeId, body: &[u8], reply: impl FnOnce(Vec<u8>) + Send + 'static) {
+    fn serve(
+        self: &Arc<Self>,
+        sender: NodeId,
+        body: &[u8],
+        reply: impl FnOnce(Vec<u8>) + Send + 'static,
+    ) {
         let question =
             Decoder::whole(body, |from| Some((from.u8()?, GroupId(from.u64()?), from.u64()?)));
         if let Some((kind @ (5 | 6), id @ GroupId(1..), call)) = question {
@@ -228,7 +222,7 @@ impl Process {
                     .u64(applied)
                 }));
             }
-            Some((3, group, _)) => self.tell_standing(&group, reply),
+            Some((3, group, _)) => self.tell_standing(group, reply),
             Some((4, group, term)) => group.chosen.store(term, SeqCst),
             Some((12, group, _)) => {
                 let encode = |version: u32| Encoder::collect(|to| to.u64(version.into()));
@@ -239,25 +233,43 @@ impl Process {
     }
 
     /// Gives no reply if the replica cannot be inspected: an empty one would deny that it exists.
-    fn tell_standing(&self, group: &Group, reply: impl FnOnce(Vec<u8>) + Send + 'static) {
+    fn tell_standing(
+        self: &Arc<Self>,
+        group: Arc<Group>,
+        reply: impl FnOnce(Vec<u8>) + Send + 'static,
+    ) {
+        let this = Arc::downgrade(self);
+        let replica = Arc::clone(&group.replica);
+        let inspected = move |seen: Result<Inspection, _>| {
+            let Some((this, seen)) = this.upgrade().zip(seen.ok()) else { return };
+            let found = this.standing_in(&this.records_or_seed(), &group, group.standing(&seen));
+            reply(Encoder::collect(|to| found.into_iter().fold(to, |to, it| it.encode(to))));
+        };
+        replica.inspect(Waiter::Call(Box::new(inspected)));
+    }
+
+    /// What a recovery is to make of the standing that was `seen` of `group`. `None` if the replica
+    /// does not count.
+    pub(super) fn standing_in(
+        &self,
+        records: &Records,
+        group: &Group,
+        seen: Standing,
+    ) -> Option<Standing> {
         let id = group.replica.group.0;
-        let records = self.records_or_seed();
-        let encode = |leads, last| Encoder::collect(|to| to.flag(leads).entry(last));
         let is_lost = records.is_lost(id);
         if is_lost && records.epoch(id) == 0 {
             let index = Index(group.forced_after.load(SeqCst).min(group.log_end.load(SeqCst)));
-            return reply(encode(false, EntryId { term: Term(0), index }));
+            return Some(Standing { leads: false, last: EntryId { term: Term(0), index } });
         }
         // During a restore the old replicas count, and not the copy of the backup.
-        if is_lost != self.is_superseded(&records, group) {
-            return reply(Vec::new());
-        }
-        let is_open = group.is_open();
-        group.replica.inspect(Waiter::Call(Box::new(move |seen: Result<Inspection, _>| {
-            if let Ok(seen) = seen {
-                reply(encode(is_open && seen.role == Role::Leader, seen.last));
-            }
-        })));
+        (is_lost == self.is_superseded(records, group)).then_some(seen)
+    }
+}
+
+impl Group {
+    pub(super) fn standing(&self, seen: &Inspection) -> Standing {
+        Standing { leads: self.is_open() && seen.role == Role::Leader, last: seen.last }
     }
 }
 

@@ -9,6 +9,8 @@
 //! - while a recovery holds its group;
 //! - once the records or a peer say that its timeline has ended.
 //!
+//! If its own read takes long, the member also has [its peers read](super::relay) the records.
+//!
 //! A replica that keeps its leader needs no further read, so groups run on without group 0.
 
 use std::{
@@ -26,7 +28,7 @@ use quorate_host::{Clock, SYSTEM_GROUP, Waiter, nanoseconds};
 use quorate_raft::{GroupId, Mono};
 
 use super::{Group, Process};
-use crate::Error;
+use crate::{Error, replicated::Records};
 
 /// A pause, or a time without a leader, after which a replica is in doubt.
 const DOUBT_AFTER: Duration = Duration::from_secs(4);
@@ -45,14 +47,25 @@ pub(crate) struct Fence {
     evidence: Mutex<Evidence>,
 }
 
+/// The number of pauses when a read began. It counts only if there was none since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Ticket(pub(super) u64);
+
+/// Records that a peer has read, and its applied index of group 0.
+type Relayed = (u64, Arc<Records>);
+
 /// What this member has learnt since its start.
 #[derive(Debug, Default)]
 struct Evidence {
-    /// The number of pauses. A read counts only if it began after the last one.
-    pauses: u64,
+    ticket: Ticket,
+    ticked_at: Option<Mono>,
     /// When the last read that counts ended.
     confirmed_at: Option<Mono>,
     is_reading: bool,
+    /// When the peers are next asked, while a read is needed.
+    ask_at: Option<Mono>,
+    /// They stand for this member's records until it has applied as much.
+    relayed: Option<Relayed>,
     /// The timeline of each group, as peers have told it.
     told: BTreeMap<u64, u64>,
 }
@@ -70,6 +83,26 @@ impl Fence {
     pub(crate) fn holds_back(&self, group: GroupId) -> bool {
         group != SYSTEM_GROUP && (!self.is_confirmed() || self.groups.load().contains(&group))
     }
+
+    /// Notes a tick. After a pause of `doubt_ns` it forgets every read, also those that are still
+    /// under way: they may have been answered before the pause.
+    fn note_tick(&self, evidence: &mut Evidence, now: Mono, doubt_ns: u64) {
+        if evidence.ticked_at.replace(now).is_some_and(|at| now.since(at) >= doubt_ns) {
+            self.closes_at.store(0, SeqCst);
+            evidence.ticket.0 += 1;
+            evidence.confirmed_at = None;
+        }
+    }
+
+    /// Notes the end of a linearizable read: this member's, or a peer's with the records it found.
+    pub(super) fn take_read(&self, ticket: Ticket, relayed: Option<Relayed>) {
+        let mut evidence = self.evidence.lock();
+        if evidence.ticket == ticket {
+            evidence.confirmed_at = Some(self.clock.now());
+            let known = evidence.relayed.take();
+            evidence.relayed = known.into_iter().chain(relayed).max_by_key(|(index, _)| *index);
+        }
+    }
 }
 
 impl Process {
@@ -83,34 +116,49 @@ impl Process {
         let fence = &self.router.fence;
         let now = self.host.clock.now();
         let mut evidence = fence.evidence.lock();
-        let closes_at = fence.closes_at.load(SeqCst);
-        if (1..=now.0).contains(&closes_at) {
-            fence.closes_at.store(0, SeqCst);
-            evidence.pauses += 1;
-            evidence.confirmed_at = None;
-        }
+        fence.note_tick(&mut evidence, now, self.doubt_ns());
+        let applied = self.first.replica.status.applied();
+        evidence.relayed.take_if(|(index, _)| *index <= applied);
         let needs_read = self.fence_groups(&evidence, now);
-        if evidence.confirmed_at.is_some() {
-            fence.closes_at.store(now.after(self.doubt_ns()).0, SeqCst);
-            if closes_at == 0 {
-                self.news.note();
-            }
+        if evidence.confirmed_at.is_some()
+            && fence.closes_at.swap(now.after(self.doubt_ns()).0, SeqCst) == 0
+        {
+            self.news.note();
         }
         let has_groups =
             self.config.groups.factory.is_some() || self.group_count() > 1 || self.has_staged();
-        if needs_read && has_groups && !std::mem::replace(&mut evidence.is_reading, true) {
-            let pauses = evidence.pauses;
-            drop(evidence);
-            self.confirm(pauses);
+        if !needs_read || !has_groups {
+            evidence.ask_at = None;
+            return;
         }
+        let asks_peers = evidence.ask_at.take_if(|at| *at <= now).is_some();
+        evidence.ask_at.get_or_insert(now.after(nanoseconds(self.config.election_timeout)));
+        let is_reading = std::mem::replace(&mut evidence.is_reading, true);
+        let ticket = evidence.ticket;
+        drop(evidence);
+        if !is_reading {
+            self.confirm(ticket);
+        }
+        if asks_peers {
+            self.ask_peers_for_records(ticket);
+        }
+    }
+
+    /// Whether this member's own records are as new as a read since its start and its last pause.
+    pub(super) fn has_read_records(&self) -> bool {
+        let fence = &self.router.fence;
+        fence.is_confirmed() && fence.evidence.lock().relayed.is_none()
     }
 
     /// Works out which replicas are fenced. Returns whether the records should be read anew.
     fn fence_groups(&self, evidence: &Evidence, now: Mono) -> bool {
         let Some(confirmed_at) = evidence.confirmed_at else { return true };
-        let records = self.records().unwrap_or_default();
+        let relayed = evidence.relayed.as_ref().map(|(_, records)| Arc::clone(records));
+        // The end of a hold would not arrive through the log.
+        let is_detached = relayed.is_some() || self.first.replica.status.leader().is_none();
+        let records = relayed.or_else(|| self.records()).unwrap_or_default();
         let mut fenced: BTreeSet<_> = records.holds.keys().copied().map(GroupId).collect();
-        let mut needs_read = false;
+        let mut needs_read = is_detached && !fenced.is_empty();
         for group in self.groups().iter().skip(1) {
             let id = group.replica.group;
             let has_ended = self.is_superseded(&records, group)
@@ -131,14 +179,15 @@ impl Process {
         needs_read
     }
 
-    fn confirm(self: &Arc<Self>, pauses: u64) {
+    fn confirm(self: &Arc<Self>, ticket: Ticket) {
         let this = Arc::downgrade(self);
         let done = move |read: Result<(), _>| {
             let Some(this) = this.upgrade() else { return };
-            let mut evidence = this.router.fence.evidence.lock();
-            evidence.is_reading = false;
-            if read.is_ok() && evidence.pauses == pauses {
-                evidence.confirmed_at = Some(this.host.clock.now());
+            if read.is_ok() {
+                this.router.fence.take_read(ticket, None);
+            }
+            this.router.fence.evidence.lock().is_reading = false;
+            if read.is_ok() {
                 this.news.wake_ticker();
             }
         };
@@ -192,5 +241,46 @@ impl Process {
 impl Group {
     pub(crate) fn is_fenced(&self) -> bool {
         self.fence.holds_back(self.replica.group)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DOUBT_NS: u64 = 100;
+
+    /// A member may be paused before its first read has ended, or while it repeats it.
+    #[test]
+    fn read_from_before_a_pause_does_not_open_the_fence() {
+        for was_confirmed in [false, true] {
+            let fence = Fence::new(Clock::Simulated(Arc::default()));
+            let tick = |now| {
+                let mut evidence = fence.evidence.lock();
+                fence.note_tick(&mut evidence, Mono(now), DOUBT_NS);
+                (evidence.ticket, evidence.confirmed_at.is_some())
+            };
+            let (before, _) = tick(DOUBT_NS);
+            if was_confirmed {
+                fence.take_read(before, None);
+            }
+            assert_eq!(tick(2 * DOUBT_NS - 1), (before, was_confirmed));
+            let (after, is_confirmed) = tick(3 * DOUBT_NS - 1);
+            assert!(!is_confirmed);
+            fence.take_read(before, None);
+            fence.take_read(before, Some((9, Arc::default())));
+            assert_eq!(tick(3 * DOUBT_NS), (after, false));
+            fence.take_read(after, None);
+            assert_eq!(tick(3 * DOUBT_NS), (after, true));
+        }
+    }
+
+    #[test]
+    fn late_reply_does_not_displace_newer_records() {
+        let fence = Fence::new(Clock::Simulated(Arc::default()));
+        for index in [Some(5), Some(9), Some(7), None] {
+            fence.take_read(Ticket(0), index.map(|index| (index, Arc::default())));
+        }
+        assert_eq!(fence.evidence.lock().relayed.as_ref().map(|it| it.0), Some(9));
     }
 }

@@ -21,14 +21,20 @@ use quorate_node::Scope;
 use quorate_raft::{EntryId, GroupId, Index, Membership, Mono, NodeId, SnapshotMeta};
 
 use super::{
-    ReplicaPhase, fence::Fence, leader::Pause, log_budget::LogShare, retirement::Copying,
-    session_clock::SessionClock, signal::News, stall::Watchdog,
+    ReplicaPhase,
+    fence::Fence,
+    leader::Pause,
+    log_budget::LogShare,
+    retirement::{Copying, Purpose},
+    session_clock::SessionClock,
+    signal::News,
+    stall::Watchdog,
 };
 use crate::{
     Error, StateMachine,
     command::{Command, RESTORES_VERSION},
     log::LogReader,
-    replicated::{Hashes, Records, ReplicaVersions, SharedState, replica_id},
+    replicated::{Answer, Hashes, Records, ReplicaVersions, SharedState, replica_id},
     reserve::{Priority, Reserve},
     snapshot::{FailedSnapshots, SnapshotStore, Stamp},
     startup,
@@ -99,6 +105,10 @@ pub(crate) struct Group {
     pub(crate) reader: LogReader,
     pub(super) fence: Arc<Fence>,
     pub(super) copying: Mutex<Copying>,
+    /// What its last copy has found, and the purpose of that.
+    pub(super) answer: Mutex<Option<(Purpose, Answer)>>,
+    /// Whether it was opened with its predecessor's state on disk, which a snapshot is to replace.
+    pub(super) began_with_leftover: AtomicBool,
     /// Whether the newest membership in that log had this member.
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
@@ -173,6 +183,8 @@ impl Group {
             reader: reader.clone(),
             fence: Arc::clone(fence),
             copying: Mutex::default(),
+            answer: Mutex::default(),
+            began_with_leftover: AtomicBool::new(false),
             has_handle: AtomicBool::new(id == SYSTEM_GROUP),
             state: Mutex::default(),
             phase: Mutex::new(ReplicaPhase::Closed),

@@ -90,7 +90,7 @@ impl Process {
             snapshot::remove_durably(&*self.host.vfs, &displaced)?;
             // Without a factory, the program has made the new state machine already.
             if self.config.groups.factory.is_some() {
-                self.delete_state(id)?;
+                self.delete_ended_state(group, number > records.lineage(id).timeline)?;
             }
             store(true)?;
             self.host.free_group(group)?;
@@ -100,7 +100,8 @@ impl Process {
         Ok(())
     }
 
-    /// Has the program delete its files of the group `id`.
+    /// Has the program delete its files of the group `id`, which were
+    /// [found spare](Self::check_spare).
     pub(super) fn delete_state(&self, id: u64) -> anyhow::Result<()> {
         catch(|| {
             self.config.groups.on_deleted.iter().for_each(|delete| delete(id));

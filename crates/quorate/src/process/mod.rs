@@ -1,6 +1,7 @@
 //! The state that a member's groups share, whether threads or a simulator drive it.
 
 mod addresses;
+mod answers;
 mod appliers;
 mod balance;
 mod calls;
@@ -14,6 +15,7 @@ mod notices;
 mod old_copy;
 mod other_clusters;
 mod peers;
+mod relay;
 mod removals;
 mod replicas;
 mod reports;
@@ -24,6 +26,7 @@ mod roster;
 mod routes;
 mod session_clock;
 mod signal;
+mod spare;
 mod stall;
 
 use std::{
@@ -46,7 +49,7 @@ use self::{
     replicas::Absent, reports::Reports, signal::Ended,
 };
 pub(crate) use self::{
-    calls::{Question, Standing, decode_hash, decode_progress},
+    calls::{Question, decode_hash, decode_progress},
     factory::GroupSettings,
     group::{AnyState, Group, Surroundings},
     replicas::{ReplicaPhase, attach},
@@ -71,6 +74,9 @@ pub(crate) struct Process {
     /// Since when each group has been set aside in this run.
     set_aside: Mutex<BTreeMap<GroupId, Mono>>,
     restores: Mutex<restoring::Restores>,
+    proposed: Mutex<answers::Proposed>,
+    /// A random number, so that a reply to an earlier run matches nothing.
+    run: u64,
     notices: Mutex<notices::Notices>,
     rooms: Mutex<room::Rooms>,
     addresses: Mutex<addresses::Addresses>,
@@ -127,6 +133,8 @@ impl Process {
             absent: Mutex::default(),
             set_aside: Mutex::default(),
             restores: Mutex::default(),
+            proposed: Mutex::default(),
+            run: number,
             notices: Mutex::default(),
             rooms: Mutex::default(),
             muted: ArcSwap::default(),
@@ -184,7 +192,9 @@ impl Process {
         self.tell_own_address();
         self.old_copy.tick(&**self);
         self.reconcile(self.host.clock.now(), records.as_ref(), further);
-        self.tend_restores(&records.unwrap_or_default());
+        let records = records.unwrap_or_default();
+        self.tend_restores(&records);
+        self.tend_polls(&records, further);
         self.exchange_notices(stalls > 0);
         self.exchange_reports();
         let records = self.records().unwrap_or_default();

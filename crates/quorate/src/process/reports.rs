@@ -4,7 +4,10 @@
 //! that never met it. Unlike a log entry, that holds before any replay, and an older release can
 //! ignore it. The groups are advice for leaders: they never decide a vote, a commit or a deletion.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering::SeqCst,
+};
 
 use bytes::Bytes;
 use quorate_host::{Waiter, nanoseconds};
@@ -155,14 +158,18 @@ impl Process {
         self.doubt_ns().saturating_add(INTERVAL_NS).saturating_add(elections)
     }
 
-    /// Whether a recovery may go on without `node`: this member has listened for long enough, and
-    /// has heard nothing.
+    /// Whether this member has listened for long enough, and has heard nothing of `node`.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
         let reports = self.reports.lock();
         let listened_ns = reports.awake.map_or(0, |(first, last)| last.since(first));
         node != self.host.identity.me
             && listened_ns >= self.down_after_ns()
             && !reports.heard_at.contains_key(&node)
+    }
+
+    /// The nodes that have reported within the time after which they would count as down.
+    pub(super) fn heard(&self) -> BTreeSet<NodeId> {
+        self.reports.lock().heard_at.keys().copied().collect()
     }
 
     /// Whether `node` has `group` open. A node of an older release does not report, and may have.

@@ -5,26 +5,26 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
     sync::Arc,
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use quorate_host::nanoseconds;
 use quorate_node::Scope;
 use quorate_raft::{GroupId, Mono, NodeId};
-use quorate_vfs::write_durably;
+use quorate_vfs::{Open, write_durably};
 
 use super::{
     Process, ReplicaPhase,
     retirement::{Copying, Purpose},
+    spare::Cover,
 };
 use crate::{
     FatalError,
     codec::{Decoder, Encoder},
     command::Command,
-    replicated::{Change, OVERTAKEN, Origin, Provenance, Records, RestoreChange},
-    snapshot::{self, SnapshotFile},
+    replicated::{Change, OVERTAKEN, Origin, Provenance, Records, RestoreChange, loading},
+    snapshot::{self, SnapshotFile, set_aside},
     startup::GroupBackup,
 };
 
@@ -165,7 +165,12 @@ impl Process {
         self.drop_staged();
     }
 
-    fn progress(self: &Arc<Self>, records: &Records, id: GroupId, purpose: Purpose) -> Progress {
+    pub(super) fn progress(
+        self: &Arc<Self>,
+        records: &Records,
+        id: GroupId,
+        purpose: Purpose,
+    ) -> Progress {
         if let Purpose::Recovery(call) = purpose {
             if let Some(origin) = records.restored_by(id.0, call) {
                 return self.progress_after_switch(records, id, origin);
@@ -177,6 +182,10 @@ impl Process {
             return Progress::Busy;
         }
         let Some(group) = self.group(id) else { return Progress::Done };
+        // Records from a peer may be keeping the fence open for another tick.
+        if records.holds.contains_key(&id.0) && !group.is_fenced() {
+            return Progress::Busy;
+        }
         let purpose = self.end_of(records, &group).map_or(purpose, Purpose::End);
         Progress::of(self.copy_for(&group, purpose))
     }
@@ -185,6 +194,10 @@ impl Process {
     /// replica is set aside.
     fn progress_after_switch(&self, records: &Records, id: GroupId, origin: &Origin) -> Progress {
         let is_first = origin.node == self.host.identity.me && records.places(id.0, self.config.me);
+        let has_old = self.group(id).is_some_and(|it| self.is_superseded(records, &it));
+        if !is_first && !has_old {
+            return Progress::Done;
+        }
         if let Some(error) = self.creation_failure(id.0) {
             return Progress::Failed(error.to_string());
         }
@@ -233,7 +246,7 @@ impl Process {
     /// Removes the staged snapshots that no replica can come to need. A file is staged only after
     /// its hold was applied here, so records that were read since the start have that hold.
     fn drop_staged(self: &Arc<Self>) {
-        if !self.has_staged() || !self.router.fence.is_confirmed() {
+        if !self.has_staged() || !self.has_read_records() {
             return;
         }
         let mut restores = self.restores.lock();
@@ -275,50 +288,54 @@ impl Process {
         let _trying = Trying(self, id);
         let file = backup.stage(self, &snapshot::staged_path(&self.host, id, call))?;
         if self.config.groups.factory.is_some() {
-            self.try_backup(id, &file).context("the trial of the backup has failed")?;
+            let continues = backup.continues(id.0, &self.records_or_seed());
+            self.try_backup(id, &file, continues).context("the trial of the backup has failed")?;
         }
         Ok(file.head.applied.index.0)
     }
 
     /// A state machine on disk has one place for each group, so the trial displaces the old state.
     /// [`Self::make_machine`] puts that back, unless the switch has ended its replica by then.
-    fn try_backup(&self, id: GroupId, file: &SnapshotFile) -> anyhow::Result<()> {
+    /// `continues` says that the file has the log from which that state was made.
+    fn try_backup(&self, id: GroupId, file: &SnapshotFile, continues: bool) -> anyhow::Result<()> {
+        // An expiry that has begun may have a state machine open.
+        drop(self.deleting.lock());
         let owner = Provenance::owner(self, id);
+        let displaced = snapshot::displaced_path(&self.host, id);
+        let marker = self.host.vfs.open(&displaced, Open::Read);
+        let is_of_trial = marker.and_then(|it| it.size_bytes()).is_ok_and(|size| size == 0);
+        let group = self.group(id);
+        let copy = group.as_ref().and_then(|it| {
+            let Copying::Done(_, path) = &*it.copying.lock() else { return None };
+            path.clone()
+        });
+        let copy = copy.map(|path| set_aside::open(&self.host, &path)).transpose()?;
+        let cover = |owner| match (&group, copy.as_ref().and_then(SnapshotFile::reach)) {
+            _ if is_of_trial => Cover::Leftover,
+            (Some(group), Some(last)) => self.cover(group, owner, last),
+            (Some(_), None) => Cover::Nothing,
+            (None, _) => self.cover_without_replica(id),
+        };
         let mut machine = self.make_machine(id)?;
-        if let Some((index, _)) = machine.position(owner) {
-            let displaced = snapshot::displaced_path(&self.host, id);
-            match self.old_state(id)? {
-                OldState::Unsaved if index > 0 => bail!(
-                    "its trial would overwrite a state on disk that has no copy: move those files \
-                     away, or make the call at another member"
-                ),
-                OldState::Saved(copy) => snapshot::link(&self.host, &copy, &displaced)?,
-                OldState::Spare | OldState::Unsaved => {
-                    write_durably(&*self.host.vfs, &displaced, &[])?;
-                }
-            }
-            if index > 0 && !file.has_state {
-                drop(machine);
-                self.delete_state(id.0)?;
-                machine = self.call_factory(id)?;
-                machine.position(owner);
-            }
+        let Some(index) = self.check_spare(id, &mut *machine, cover)? else {
+            return machine.try_file(id, file);
+        };
+        let own = group.as_ref().and_then(|it| it.store.newest_file());
+        match copy.filter(|it| it.has_state && own.is_none_or(|own| !own.has_state)) {
+            Some(copy) => snapshot::link(&self.host, &copy.path, &displaced)?,
+            // The replica's snapshot and log can make it again, or there is no replica.
+            None => write_durably(&*self.host.vfs, &displaced, &[])?,
+        }
+        if index > 0 && !file.has_state {
+            drop(machine);
+            self.delete_state(id.0)?;
+            machine = self.call_factory(id)?;
+            // The commands would be added to a state that they have not made.
+            let index = machine.position(owner).map_or(0, |(index, _)| index);
+            let is_start = continues && group.is_some() && !is_of_trial;
+            ensure!(index == 0 || is_start, loading::not_empty(id, index));
         }
         machine.try_file(id, file)
-    }
-
-    fn old_state(&self, id: GroupId) -> anyhow::Result<OldState> {
-        let Some(group) = self.group(id) else { return Ok(OldState::Spare) };
-        let Copying::Done(_, Some(copy)) = &*group.copying.lock() else {
-            return Ok(OldState::Unsaved);
-        };
-        let file = SnapshotFile::open(self.host.vfs.open(copy, quorate_vfs::Open::Read)?, copy)?;
-        let is_restored = group.store.newest_file().is_some_and(|own| own.has_state);
-        Ok(if file.has_state && !is_restored {
-            OldState::Saved(copy.clone())
-        } else {
-            OldState::Spare
-        })
     }
 
     /// Makes the staged snapshot that of the replica which is to begin from it.
@@ -330,14 +347,4 @@ impl Process {
             snapshot::link(&self.host, &staged, &snapshot::path(&self.config.data_dir, me, id));
         placed.context("the group's backup is missing: repeat the call with `Recovery::RollBack`")
     }
-}
-
-/// What a trial would displace.
-enum OldState {
-    /// The replica's snapshot or log can make it again, or there is no replica.
-    Spare,
-    /// This file has it.
-    Saved(PathBuf),
-    /// The program has given its copy up.
-    Unsaved,
 }

@@ -13,16 +13,18 @@ use quorate_host::{Inspection, Waiter, nanoseconds};
 use quorate_node::ProposeError;
 use quorate_raft::{EntryId, GroupId, Mono};
 
-use super::{Group, Process, ReplicaPhase};
+use super::{Group, Process, ReplicaPhase, answers::reason, spare::Cover};
 use crate::{
     FatalError,
     fatal::catch,
-    replicated::{Origin, Provenance, Records, StoredCopy},
+    replicated::{Answer, CopyOutcome, Origin, Provenance, Records, SeenReplica, StoredCopy},
     snapshot::set_aside,
 };
 
 const NO_COPY: &str = "the replica needs a copy in `set-aside`, unless the member runs with \
     `Config::keep_set_aside(Duration::ZERO)`, and that cannot be made";
+
+const NO_STATE: &str = "its state on disk cannot be saved; if that is damaged, move its files away";
 
 /// The error of a replica that a recovery could not close or save.
 pub(crate) const HANGS: &str = "the state machine of the old replica hangs: restart its member";
@@ -92,6 +94,10 @@ impl Process {
         if has_successor && records.is_lost(id.0) && !records.places(id.0, self.config.me) {
             return;
         }
+        // Only the records can tell a recovery that another member's copy is shorter.
+        if self.owed_answer(records, group).is_some() {
+            return;
+        }
         let group = Arc::clone(group);
         if group.change_phase(ReplicaPhase::Deleting, |it| {
             matches!(it, ReplicaPhase::Closed | ReplicaPhase::Failed { .. })
@@ -150,9 +156,20 @@ impl Process {
         let this = Arc::clone(self);
         let copied = Arc::clone(group);
         let inspected = move |seen: Result<Inspection, quorate_host::Error>| {
+            let replica = seen.as_ref().ok().map(|seen| SeenReplica {
+                incarnation: copied.incarnation,
+                standing: copied.standing(seen),
+                voters: seen.voters.iter().copied().collect(),
+            });
+            *copied.answer.lock() = Some((purpose, Answer { replica, ..Answer::default() }));
             this.in_job("set-aside", move |this| this.make_copy(&copied, purpose, seen));
         };
-        group.replica.inspect(Waiter::Call(Box::new(inspected)));
+        // An inspection would wait for the snapshot that only a state machine can install.
+        if !group.is_open() && group.is_unfilled() && group.replica.receives_snapshot() {
+            inspected(Err(ProposeError::Timeout.into()));
+        } else {
+            group.replica.inspect(Waiter::Call(Box::new(inspected)));
+        }
         None
     }
 
@@ -177,20 +194,25 @@ impl Process {
         });
         let is_needed = !matches!(purpose, Purpose::End(End::Discarded | End::Replaced))
             && !self.config.groups.keeps_set_aside.is_zero();
-        *group.copying.lock() = match written.context(NO_COPY) {
-            Ok(path) => Copying::Done(purpose, path),
+        let (copying, outcome) = match written.context(NO_COPY) {
+            Ok((path, outcome)) => (Copying::Done(purpose, path), outcome),
             // Its state machine has failed meanwhile. The next attempt does without it.
-            Err(_) if was_open && !group.is_open() => Copying::Idle,
+            Err(_) if was_open && !group.is_open() => (Copying::Idle, CopyOutcome::Pending),
             Err(error) => {
                 let error = FatalError::new(error);
                 tracing::error!(%error, group = id.0, is_needed, "a replica has no copy");
                 if is_needed {
-                    Copying::Failed(purpose, error, self.retry_at())
+                    let outcome = CopyOutcome::Failed(reason(error.to_string()));
+                    (Copying::Failed(purpose, error, self.retry_at()), outcome)
                 } else {
-                    Copying::Done(purpose, None)
+                    (Copying::Done(purpose, None), CopyOutcome::Waived)
                 }
             }
         };
+        if let Some((_, answer)) = &mut *group.answer.lock() {
+            answer.copy = outcome;
+        }
+        *group.copying.lock() = copying;
     }
 
     /// Copies the replica, whose log has the entries after `base` up to `last`.
@@ -200,16 +222,20 @@ impl Process {
         purpose: Purpose,
         base: EntryId,
         last: EntryId,
-    ) -> anyhow::Result<Option<PathBuf>> {
+    ) -> anyhow::Result<(Option<PathBuf>, CopyOutcome)> {
         let id = group.replica.group;
         if self.host.identity.me.is_witness() {
-            return Ok(None);
+            return Ok((None, CopyOutcome::Waived));
         }
         let copy = StoredCopy::of(group, base, last.index)?;
         let is_last = !matches!(purpose, Purpose::End(End::Discarded | End::Replaced));
         let has_state = !copy.lacks_state() && copy.head().applied.index.0 > 0;
-        let is_export =
-            is_last && group.is_on_disk.get() != Some(&false) && (group.is_open() || !has_state);
+        // That state is not this replica's, and its predecessor's copy has it.
+        let is_leftover = group.began_with_leftover.load(SeqCst) && last.index.0 == 0;
+        let is_export = is_last
+            && group.is_on_disk.get() != Some(&false)
+            && (group.is_open() || !has_state)
+            && !is_leftover;
         // An expiry that has begun must not take the new file.
         drop(self.deleting.lock());
         self.set_aside.lock().insert(id, self.host.clock.now());
@@ -221,29 +247,60 @@ impl Process {
             match group.open_state().filter(|_| is_export) {
                 Some(state) => {
                     anyhow::ensure!(state.becomes_free(self.config.call_timeout()), HANGS);
-                    state.back_up(last.index, &path, 0)?;
+                    state.back_up(last.index, &path, 0).context(NO_STATE)?;
                 }
-                None if is_export => self.export_closed(group, &copy, &path)?,
+                None if is_export => self.export_closed(group, &copy, last, &path)?,
                 None => copy.write(group, None, &path, 0)?,
             }
             Ok(path)
         };
-        let path = match write(is_export) {
-            // The state machine's own files stay for as long as the copy.
-            Err(_)
-                if is_export
-                    && matches!(purpose, Purpose::Removal(_) | Purpose::End(End::Removed)) =>
-            {
-                write(false)?
+        let (path, lack) = match write(is_export) {
+            Err(error) if is_export && self.may_lack_state(group, &copy, purpose, last) => {
+                let is_wanted = self.misses_state(group, &copy);
+                (write(false)?, is_wanted.then(|| reason(format!("{NO_COPY}: {error:#}"))))
             }
-            written => written?,
+            written => (written?, None),
+        };
+        let outcome = match lack {
+            Some(why) => CopyOutcome::Partial(why),
+            None if set_aside::open(&self.host, &path)?.replaces_state() => CopyOutcome::Saved,
+            None => CopyOutcome::Waived,
         };
         if let Purpose::End(end) = purpose
             && self.takes_short_name(group, end)
         {
             set_aside::give_short_name(&self.host, id, &path)?;
         }
-        Ok(Some(path))
+        Ok((Some(path), outcome))
+    }
+
+    /// Whether a `copy` without the state on disk lacks something that would be deleted, and that
+    /// the program has not given up.
+    fn misses_state(&self, group: &Group, copy: &StoredCopy) -> bool {
+        let settings = &self.config.groups;
+        (!group.is_open() || copy.lacks_state())
+            && settings.on_deleted.is_some()
+            && !settings.keeps_set_aside.is_zero()
+    }
+
+    /// Whether the copy of a replica may do without its state on disk, which stays for as long.
+    fn may_lack_state(
+        &self,
+        group: &Group,
+        copy: &StoredCopy,
+        purpose: Purpose,
+        last: EntryId,
+    ) -> bool {
+        match purpose {
+            // The poll weighs it against the other members' copies.
+            Purpose::Removal(_) => true,
+            Purpose::End(End::Removed) => {
+                let records = self.records_or_seed();
+                !self.misses_state(group, copy)
+                    || records.removal(group.replica.group.0).is_none_or(|it| it.is_saved(last))
+            }
+            Purpose::Recovery(_) | Purpose::End(_) => false,
+        }
     }
 
     /// Writes `copy` with the state of a replica that is closed or has failed, if that is on disk.
@@ -251,6 +308,7 @@ impl Process {
         &self,
         group: &Group,
         copy: &StoredCopy,
+        last: EntryId,
         path: &std::path::Path,
     ) -> anyhow::Result<()> {
         let id = group.replica.group;
@@ -263,24 +321,37 @@ impl Process {
             );
             return copy.write(group, None, path, 0);
         }
+        let mut machine = match self.make_machine(id) {
+            Ok(machine) => machine,
+            // The log has all commands. The state is checked again before it is destroyed.
+            Err(_) if !copy.lacks_state() => return copy.write(group, None, path, 0),
+            Err(error) => return Err(error.context(NO_STATE)),
+        };
+        let Some((index @ 1.., owner)) = machine.position(Provenance::owner(self, id)) else {
+            return copy.write(group, None, path, 0);
+        };
         let head = copy.head();
-        let export = || {
-            let mut machine = self.make_machine(id)?;
-            let Some((index @ 1.., owner)) = machine.position(Provenance::owner(self, id)) else {
-                return copy.write(group, None, path, 0);
-            };
+        let exported = catch(|| {
             Provenance::of(self, group).check_start(index, owner)?;
             anyhow::ensure!(index >= head.given, "the state on disk is older than its log");
             let state =
                 (machine.freeze(id, index, copy.version()?)?, index.max(head.applied.index.0));
             copy.write(group, Some(state), path, 0)
-        };
-        match export() {
-            // The log has all commands.
-            Err(_) if !copy.lacks_state() => copy.write(group, None, path, 0),
-            exported => exported.context(
-                "its state on disk cannot be saved; if that is damaged, move its files away",
-            ),
+        });
+        if exported.is_ok() || copy.lacks_state() {
+            return exported.context(NO_STATE);
+        }
+        self.check_spare(id, &mut *machine, |owner| self.cover(group, owner, last.index.0))?;
+        copy.write(group, None, path, 0)
+    }
+
+    /// What remains of the state of `group`, if its copy can be restored up to `last`.
+    pub(super) fn cover(&self, group: &Group, owner: u64, last: u64) -> Cover {
+        let is_replaced = group.store.newest_file().is_some_and(|it| it.replaces_state());
+        if is_replaced || self.has_leftover(group, owner) {
+            Cover::Leftover
+        } else {
+            Cover::UpTo(last)
         }
     }
 
@@ -333,7 +404,7 @@ impl Process {
                     }
                     // A later replica may have taken its place.
                     if this.group(id).is_none() {
-                        this.delete_state(id.0)?;
+                        this.delete_ended_state(id, true)?;
                     }
                     Ok(set_aside::delete(&this.host, id)?)
                 });

@@ -2,7 +2,9 @@
 
 use anyhow::{Context, ensure};
 
-use super::{Records, lineage::Lineage, placement::Placement, sessions::Sessions, tail::Tail};
+use super::{
+    Records, lineage::Lineage, placement::Placement, polls::Polls, sessions::Sessions, tail::Tail,
+};
 use crate::{
     codec::{Decoder, Encoder},
     command::Command,
@@ -25,6 +27,8 @@ const TICKING_TAIL_VERSION: u8 = 7;
 /// The group's version, and then version 6, 5 or one of the first three. Written only after a raise,
 /// which needs command version 7.
 const RAISED_VERSION: u8 = 8;
+/// The polls, and then version 8, 6, 5 or one of the first three. They need command version 7.
+const POLLS_VERSION: u8 = 9;
 
 /// Puts `tail` before an encoded state.
 pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
@@ -53,6 +57,9 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
     let has_witness = members.iter().any(|record| record.node.is_witness());
     Encoder::collect(|to| {
+        if records.polls != Polls::default() {
+            records.polls.encode(to.u8(POLLS_VERSION));
+        }
         if sessions.version > 0 {
             to.u8(RAISED_VERSION).u64(sessions.version.into());
         }
@@ -81,6 +88,13 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
+    let Some(fields) = bytes.strip_prefix(&[POLLS_VERSION]) else { return decode_raised(bytes) };
+    let (polls, rest) = Decoder::whole(fields, |from| Some((Polls::decode(from)?, from.rest())))
+        .context("the snapshot's answers of members are malformed")?;
+    decode_raised(rest).map(|(records, sessions)| (Records { polls, ..records }, sessions))
+}
+
+fn decode_raised(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     let Some(fields) = bytes.strip_prefix(&[RAISED_VERSION]) else { return decode_restores(bytes) };
     let (version, rest) = Decoder::whole(fields, |from| Some((from.version()?, from.rest())))
         .context("the snapshot's version of its group is malformed")?;
@@ -164,8 +178,14 @@ pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::
     records.lineages.clear();
     records.holds.clear();
     records.origins.clear();
+    records.polls = Polls::default();
     let state = encode(&records, &sessions);
     Ok(tail.map(|tail| with_tail(&tail, &state)).unwrap_or(state))
+}
+
+/// An encoded state that has only `records`.
+pub(crate) fn of_records(records: &Records) -> Vec<u8> {
+    encode(records, &Sessions::default())
 }
 
 /// An encoded state without its sessions, whose answers are the program's data.

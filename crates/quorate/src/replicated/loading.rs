@@ -49,7 +49,7 @@ pub(crate) fn try_file<M: StateMachine>(
 }
 
 /// The error of a state on disk that a backup without a state cannot overwrite.
-pub(super) fn not_empty(group: GroupId, index: u64) -> anyhow::Error {
+pub(crate) fn not_empty(group: GroupId, index: u64) -> anyhow::Error {
     FatalKind::Mismatch.error(format!(
         "the backup begins with an empty state, and the state machine of group {} has applied \
          index {index}: move its files away, and try again. `Member::recover` deletes them itself, \

@@ -10,8 +10,10 @@ mod lineage;
 pub(crate) mod loading;
 mod on_disk;
 mod placement;
+mod polls;
 mod readers;
 mod records;
+mod removed;
 mod restores;
 mod sessions;
 mod shared;
@@ -45,7 +47,9 @@ pub(crate) use self::{
     lineage::{ReplicaChange, mix, replica_id},
     on_disk::Provenance,
     placement::{GroupChange, NOBODY},
+    polls::{Answer, CopyOutcome, OBJECTED, Poll, PollChange, SeenReplica, Standing},
     records::{Change, Goal, Record, Records, later_node},
+    removed::Shortfall,
     restores::{OVERTAKEN, Origin, RestoreChange},
     shared::SharedState,
     tail::StoredCopy,
@@ -134,14 +138,8 @@ impl<M: StateMachine> Replicated<M> {
         let owner = machine.claim_on_disk(provenance.owner);
         let index = on_disk.unwrap_or(0);
         match group.store.newest_file() {
-            // It replaces whatever is on disk.
-            Some(file) if file.has_state => {}
-            // Its commands are added to the state, so that must be the beginning of this restore.
-            Some(file) if file.replaces_state() => anyhow::ensure!(
-                provenance.accepts(owner),
-                loading::not_empty(group.replica.group, index)
-            ),
-            _ => provenance.check_start(index, owner)?,
+            Some(file) if file.replaces_state() && on_disk.is_none() => {}
+            _ => process.check_opening(&group, &provenance, index, owner)?,
         }
         group.is_on_disk.get_or_init(|| on_disk.is_some());
         let stops_async = machine.needs_executor().then(|| Arc::clone(&process.stops_async));
@@ -164,6 +162,9 @@ impl<M: StateMachine> Replicated<M> {
         };
         if let Some(file) = store.newest_file() {
             this.become_file(&file)?;
+            if this.is_on_disk {
+                process.end_opening(&this.state.group);
+            }
         }
         let state = Arc::downgrade(&this.state);
         store.export_with(move || state.upgrade().context("the member has ended")?.freeze());

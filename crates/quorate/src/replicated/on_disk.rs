@@ -37,22 +37,27 @@ impl Provenance {
         named(successor(process.host.identity.me, process.host.peer_info().directory), group)
     }
 
-    pub(crate) fn of(process: &Process, group: &Group) -> Self {
-        let id = group.replica.group;
+    fn of_directory(process: &Process, group: GroupId) -> Self {
         let is_successor = process.local.lock().is_successor;
+        let inherited = is_successor.then(|| named(process.host.identity.me, group));
+        Self { group, owner: Self::owner(process, group), inherited, log_end: None }
+    }
+
+    pub(crate) fn of(process: &Process, group: &Group) -> Self {
+        let this = Self::of_directory(process, group.replica.group);
         // A successor was added after the last entry that its predecessor applied.
-        let is_filling = is_successor && !group.began_as_member.load(SeqCst);
-        Self {
-            group: id,
-            owner: Self::owner(process, id),
-            inherited: is_successor.then(|| named(process.host.identity.me, id)),
-            log_end: (!is_filling)
-                .then(|| group.log_end.load(SeqCst).max(group.reached.load(SeqCst))),
-        }
+        let is_filling = this.inherited.is_some() && !group.began_as_member.load(SeqCst);
+        let log_end = group.log_end.load(SeqCst).max(group.reached.load(SeqCst));
+        Self { log_end: (!is_filling).then_some(log_end), ..this }
+    }
+
+    /// Whether a state of `group` that has stored `owner` may have been made in this directory.
+    pub(crate) fn is_own(process: &Process, group: GroupId, owner: u64) -> bool {
+        Self::of_directory(process, group).accepts(owner)
     }
 
     /// Whether a state that has stored `owner` may have been made by this log.
-    pub(super) fn accepts(&self, owner: u64) -> bool {
+    fn accepts(&self, owner: u64) -> bool {
         [0, self.owner].contains(&owner) || self.inherited == Some(owner)
     }
 

@@ -207,7 +207,9 @@ impl Records {
         }
         placement.members = members;
         let has_data = self.voters(group).any(Record::may_lead);
-        has_data.then_some(()).ok_or(Error::Invalid("a group needs a voter with data"))
+        has_data.then_some(()).ok_or(Error::Invalid("a group needs a voter with data"))?;
+        self.polls.unmoved.remove(&group);
+        Ok(())
     }
 
     /// Begins a move of the groups that are on the member `id`, whose node is being removed.
@@ -225,7 +227,8 @@ impl Records {
             self.groups.remove(&group);
             self.placements.remove(&group);
             self.lineages.remove(&group);
-            self.holds.remove(&group);
+            self.end_hold(group);
+            self.polls.unmoved.remove(&group);
             self.origins.remove(&group);
             self.removed_groups.insert(group);
         }

@@ -13,6 +13,7 @@ use quorate_raft::{NodeId, VOTERS_MAX};
 use super::{
     lineage::{Lineage, ReplicaChange},
     placement::{GroupChange, Placement},
+    polls::{PollChange, Polls},
     restores::{Hold, Origin, RestoreChange},
 };
 use crate::{
@@ -63,6 +64,8 @@ pub(crate) struct Records {
     pub(crate) holds: BTreeMap<u64, Hold>,
     /// The groups whose timeline was restored from a backup.
     pub(crate) origins: BTreeMap<u64, Origin>,
+    /// The members' answers to holds.
+    pub(crate) polls: Polls,
 }
 
 /// A change of the records.
@@ -97,6 +100,8 @@ pub(crate) enum Change {
     Restore(u64, RestoreChange),
     /// As `CreateGroup`, with these members as the first epoch. It needs command version 6.
     CreateCounted(u64, BTreeSet<u64>),
+    /// A step of a recovery or removal that the members answer. It needs command version 7.
+    Poll(u64, PollChange),
 }
 
 /// Derives a later member's node id from a random number. No store has such an id.
@@ -200,6 +205,7 @@ impl Records {
             Change::Replicas(group, change) => self.change_replicas(group, change),
             Change::Restore(group, change) => self.change_restore(group, change),
             Change::CreateCounted(group, members) => self.create_counted(group, members),
+            Change::Poll(group, change) => self.change_poll(group, change),
         }
     }
 
@@ -248,7 +254,8 @@ impl Records {
         if !self.placements.values().all(|group| others().any(|it| group.members.contains(&it.id)))
         {
             return Err(Error::Invalid(
-                "the member is the last voter of a group: move, recover or remove that group first",
+                "the member is the last voter of a group: move, recover or remove that group \
+                 first. `Member::set_group_members` works even if the member is lost",
             ));
         }
         Ok(())
@@ -293,6 +300,7 @@ impl Change {
             Self::Group(..) => command::EPOCHS_VERSION,
             Self::Replicas(..) => command::LINEAGE_VERSION,
             Self::Restore(..) | Self::CreateCounted(..) => command::RESTORES_VERSION,
+            Self::Poll(..) => command::DEPLOYS_VERSION,
         }
     }
 
@@ -313,6 +321,7 @@ impl Change {
             | Self::Group(group, _)
             | Self::Restore(group, _)
             | Self::CreateCounted(group, _)
+            | Self::Poll(group, _)
             | Self::Replicas(group, _) => Some(*group),
         }
     }
@@ -334,6 +343,7 @@ impl Change {
             Self::Replicas(group, change) => change.encode(to.u8(12).u64(*group)),
             Self::Restore(group, change) => change.encode(to.u8(13).u64(*group)),
             Self::CreateCounted(group, members) => to.u8(14).u64(*group).numbers(members),
+            Self::Poll(group, change) => change.encode(to.u8(15).u64(*group)),
         }
     }
 
@@ -354,6 +364,7 @@ impl Change {
             12 => Self::Replicas(from.u64()?, ReplicaChange::decode(from)?),
             13 => Self::Restore(from.u64()?, RestoreChange::decode(from)?),
             14 => Self::CreateCounted(from.u64()?, from.list(Decoder::u64)?),
+            15 => Self::Poll(from.u64()?, PollChange::decode(from)?),
             _ => return None,
         })
     }

@@ -118,6 +118,11 @@ impl Records {
         if is_known { self.lineage(group).timeline } else { 0 }
     }
 
+    pub(super) fn end_hold(&mut self, group: u64) {
+        self.holds.remove(&group);
+        self.polls.open.remove(&group);
+    }
+
     pub(super) fn change_restore(
         &mut self,
         group: u64,
@@ -133,9 +138,12 @@ impl Records {
                 }
                 let exists = self.groups.contains_key(&group);
                 self.holds.insert(group, Hold { node, call, exists });
+                self.polls.open.remove(&group);
             }
             RestoreChange::Release { call } => {
-                self.holds.retain(|id, hold| (*id, hold.call) != (group, call));
+                if self.is_held_by(group, call) {
+                    self.end_hold(group);
+                }
             }
             RestoreChange::Switch { call, source, base, keeps_undo } => {
                 let hold = self.holds.get(&group).filter(|hold| hold.call == call);
@@ -151,7 +159,8 @@ impl Records {
                 self.change_replicas(group, ReplicaChange::Rebootstrap { node, timeline, at })?;
                 self.change_replicas(group, ReplicaChange::Restored { timeline })?;
                 self.origins.insert(group, Origin { node, call, source, base, undo });
-                self.holds.remove(&group);
+                self.polls.unmoved.remove(&group);
+                self.end_hold(group);
             }
         }
         Ok(())

@@ -134,7 +134,7 @@ pub(crate) struct SnapshotFile {
     pub(crate) has_state: bool,
     pub(crate) state_bytes: u64,
     pub(super) file: Box<dyn VfsFile>,
-    pub(super) path: PathBuf,
+    pub(crate) path: PathBuf,
     /// A piece could not be read, or has failed its checksum.
     pub(super) is_damaged: AtomicBool,
 }

@@ -84,6 +84,11 @@ pub(crate) fn displaced_path(host: &Host, group: GroupId) -> PathBuf {
     path(&host.config.data_dir, host.identity.me, group).with_added_extension("displaced")
 }
 
+/// The empty file that says that the restore of a group's first snapshot has begun.
+pub(crate) fn restoring_path(host: &Host, group: GroupId) -> PathBuf {
+    path(&host.config.data_dir, host.identity.me, group).with_added_extension("restoring")
+}
+
 /// Whether the library gives a file this name: that of [`path`], or of a draft in its folder.
 fn is_own(name: &str) -> bool {
     let is_id = |text: &str| text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());

@@ -14,7 +14,7 @@ use quorate_host::Host;
 use quorate_raft::{EntryId, GroupId};
 use quorate_vfs::Open;
 
-use super::{file::HEADER_BYTES, link};
+use super::{SnapshotFile, file::HEADER_BYTES, link};
 use crate::{
     replicated::mix,
     startup::{backup_file, group_of_file},
@@ -56,6 +56,10 @@ fn short_path(host: &Host, group: GroupId) -> PathBuf {
 
 pub(crate) fn exists(host: &Host, path: &Path) -> bool {
     host.vfs.open(path, Open::Read).is_ok()
+}
+
+pub(crate) fn open(host: &Host, path: &Path) -> anyhow::Result<SnapshotFile> {
+    SnapshotFile::open(host.vfs.open(path, Open::Read)?, path)
 }
 
 pub(crate) fn has_short_name(host: &Host, group: GroupId) -> bool {
@@ -116,7 +120,7 @@ fn group_of(name: &str) -> Option<GroupId> {
     group_of_file(stem).filter(|_| is_own && !name.ends_with(DRAFT))
 }
 
-fn files(host: &Host, group: GroupId) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn files(host: &Host, group: GroupId) -> io::Result<Vec<PathBuf>> {
     let names = host.vfs.list(&dir(host))?.into_iter();
     Ok(names.filter(|name| group_of(name) == Some(group)).map(|it| dir(host).join(it)).collect())
 }

@@ -10,7 +10,7 @@ use quorate_vfs::Vfs;
 use super::restore::{self, FILE_PREFIX, RestoreOptions};
 use crate::{
     process::Process,
-    replicated::{Origin, Records},
+    replicated::{Answer, Origin, Records, Shortfall},
     snapshot::{SnapshotFile, Stamp, set_aside},
 };
 
@@ -63,9 +63,65 @@ impl GroupBackup {
         Ok(())
     }
 
+    /// The group that it is of, if the cluster has removed that.
+    pub(crate) fn removed_group(&self, records: &Records) -> Option<u64> {
+        self.file.head.stamp.filter(|it| it.cluster_id == records.cluster_id)?;
+        Some(self.file.head.backup_of?.0).filter(|id| records.removed_groups.contains(id))
+    }
+
+    /// Checks that it has every acknowledged command, if it is a member's last copy of a removed
+    /// group. A backup that the program took earlier is older on purpose.
+    pub(crate) fn check_removed(&self, records: &Records) -> anyhow::Result<()> {
+        let Some((id, stamp)) = self.removed_group(records).zip(self.file.head.stamp) else {
+            return Ok(());
+        };
+        let Some(removal) = records.removal(id) else { return Ok(()) };
+        let why = match removal.shortfall(stamp.incarnation, stamp.last) {
+            None => return Ok(()),
+            Some(Shortfall::Shorter(node, last)) => {
+                let member = records.members.iter().find(|it| it.node == node);
+                let way = if removal.is_saved(last) {
+                    format!("take its file `{}`", set_aside::short_name(GroupId(id)).display())
+                } else {
+                    "it has no whole copy, so start the group's other members".into()
+                };
+                format!(
+                    "ends at index {}, and member {} had the removed group {id} up to index {}: \
+                     {way}",
+                    stamp.last.index,
+                    member.map_or(0, |it| it.id),
+                    last.index
+                )
+            }
+            Some(Shortfall::Unanswered) => format!(
+                "may lack commands of the removed group {id}, since most of its voters have not \
+                 said what they have: start them"
+            ),
+        };
+        let answered = removal.answer_of(stamp.node).and_then(Answer::standing);
+        ensure!(
+            !self.is_undo_of(id) && answered.is_none_or(|it| it.last != stamp.last),
+            "{} {why}. To give up what the file lacks, use `Recovery::RollBack`",
+            self.path.display()
+        );
+        tracing::warn!(group = id, "the backup {why}");
+        Ok(())
+    }
+
+    /// Whether it has the log of a replica of the present timeline of the group `id`.
+    pub(crate) fn continues(&self, id: u64, records: &Records) -> bool {
+        let is_current = |it: Stamp| {
+            it.cluster_id == records.cluster_id && it.incarnation >= records.lineage(id).timeline
+        };
+        self.file.head.backup_of == Some(GroupId(id))
+            && self.file.head.stamp.is_some_and(is_current)
+    }
+
     /// The origin of the group `id`, if that is this backup and the group has not moved since.
     pub(crate) fn origin_in(&self, id: u64, records: &Records) -> Option<Origin> {
         let has_moved = records.is_moving(id) || records.lineage(id).floor != EntryId::default();
+        // The filling of the members that the recovery has kept is no move.
+        let has_moved = has_moved && !records.polls.unmoved.contains(&id);
         records.origins.get(&id).filter(|it| it.source == self.fingerprint && !has_moved).copied()
     }
 

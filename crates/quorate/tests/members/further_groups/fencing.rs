@@ -153,7 +153,8 @@ async fn member_that_was_cut_off_is_told_on_contact() {
     add(&old, 0..1).await;
     assert_eq!(metric(&members[1], "quorate_groups_fenced"), "0");
     network.cut_off(&cluster, &[]);
-    has_fenced(&members[2], 2).await;
+    // Its own records stay behind the recovery.
+    until(async || old.leader().is_none()).await;
     drop(backlog);
     has(&replica(&members[2], 8).await, 1).await;
     assert_eq!(old.propose(&1).await, Err(Error::NotHere));

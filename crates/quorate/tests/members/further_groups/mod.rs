@@ -6,7 +6,9 @@ mod fencing;
 mod incarnations;
 mod leaders;
 mod moves;
+mod removals;
 mod rollbacks;
+mod spare_states;
 mod survivors;
 
 use std::{

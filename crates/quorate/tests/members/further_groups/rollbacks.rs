@@ -53,7 +53,7 @@ async fn failed_replicas_are_set_aside_with_their_logs() {
         cluster.set_fault(1, 7, false);
         members[0].recover(7, Recovery::RollBack, cluster.path("monday")).await.unwrap();
         has(&replica(&members[0], 7).await, 1).await;
-        assert_eq!(members[1].group_status(7).unwrap().members, [1].into());
+        assert_eq!(members[1].group_status(7).unwrap().members, [1, 2].into());
 
         let undo = cluster.path("2/set-aside/group-7");
         let [info, monday] =
@@ -393,6 +393,8 @@ async fn short_name_is_the_state_before_the_last_rollback_at_every_member() {
     roll_back(0, "1/set-aside/group-7", 3).await;
     roll_back(1, "2/set-aside/group-7", 3).await;
     add(&replica(&members[1], 7).await, 3..4).await;
+    shift(&members[0], 7, &[2]).await;
+    members[0].discard_group(7).await.unwrap();
     // Member 1 has no replica at this rollback, so its file is left from the first.
     roll_back(1, "monday", 1).await;
     let outcome = members[0].recover(7, Recovery::RollBack, cluster.path("1/set-aside/group-7"));

@@ -62,6 +62,16 @@ impl Stored {
         stored
     }
 
+    /// Makes it the state of another directory or, with 0, one that stores no owner.
+    pub(super) fn owned_by(self, owner: u64) -> Self {
+        self.content.lock().unwrap().0.owner = owner;
+        self
+    }
+
+    pub(super) fn index(&self) -> u64 {
+        self.content.lock().unwrap().0.index
+    }
+
     pub(super) fn all(&self) -> Vec<(u64, u64)> {
         self.content.lock().unwrap().1.clone()
     }

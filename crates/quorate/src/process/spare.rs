@@ -1,0 +1,183 @@
+//! Decides whether a state on a state machine's own disk may be overwritten or deleted.
+//!
+//! Such a state can outlive its log: it may be on another disk, and be the last copy of its group.
+//! So every step that would destroy one names what it relies on, and [`check_spare`] judges that.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use quorate_raft::GroupId;
+use quorate_vfs::write_durably;
+
+use super::{Group, Process, factory::Unopened};
+use crate::{
+    FatalKind,
+    fatal::catch,
+    replicated::{Provenance, library_state, loading},
+    snapshot::{self, SnapshotFile, set_aside},
+};
+
+/// What would remain of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cover {
+    Nothing,
+    /// A copy, or the replica's own snapshot and log, can make it again up to this index.
+    UpTo(u64),
+    /// It is left from a replica of this directory that has ended, and so was copied or given up,
+    /// or from a restore that was cut off.
+    Leftover,
+}
+
+/// Checks that a state at `index` may be destroyed. `is_own` says that this directory's log has
+/// made it: the indexes of another log prove nothing.
+fn check_spare(group: GroupId, index: u64, is_own: bool, cover: Cover) -> anyhow::Result<()> {
+    let why = match cover {
+        _ if index == 0 => return Ok(()),
+        _ if !is_own => "it belongs to another data directory or group",
+        Cover::Leftover => return Ok(()),
+        Cover::UpTo(last) if index <= last => return Ok(()),
+        Cover::UpTo(_) | Cover::Nothing => "no log here reaches that far",
+    };
+    Err(FatalKind::Mismatch.error(format!(
+        "the state on disk of group {group} has applied index {index}, and has no copy: {why}. It \
+         may be the last one, so move its files away yourself, and try again"
+    )))
+}
+
+impl Process {
+    /// Checks that the state of `machine` may be overwritten or deleted. Returns its index, or
+    /// `None` if it is not on disk.
+    pub(super) fn check_spare(
+        &self,
+        id: GroupId,
+        machine: &mut dyn Unopened,
+        cover: impl FnOnce(u64) -> Cover,
+    ) -> anyhow::Result<Option<u64>> {
+        let Some((index, owner)) = machine.position(Provenance::owner(self, id)) else {
+            return Ok(None);
+        };
+        check_spare(id, index, Provenance::is_own(self, id, owner), cover(owner))?;
+        Ok(Some(index))
+    }
+
+    /// Has the program delete the state of a replica that has ended. A state that the factory
+    /// cannot open is deleted only if it `is_given_up`, as in a rebuild. It blocks.
+    pub(super) fn delete_ended_state(&self, id: GroupId, is_given_up: bool) -> anyhow::Result<()> {
+        let settings = &self.config.groups;
+        if settings.on_deleted.is_some() && settings.factory.is_some() {
+            match self.call_factory(id) {
+                Ok(mut machine) => {
+                    catch(move || self.check_spare(id, &mut *machine, |_| Cover::Leftover))?;
+                }
+                Err(_) if is_given_up => {}
+                Err(error) => {
+                    return Err(error.context(
+                        "the old state cannot be checked; if it is damaged, move its files away",
+                    ));
+                }
+            }
+        }
+        self.delete_state(id.0)
+    }
+
+    /// Whether `group` is still to be filled, and a state with this `owner` is left from its
+    /// predecessor. Without `on_group_deleted` nothing has deleted that.
+    pub(super) fn has_leftover(&self, group: &Group, owner: u64) -> bool {
+        // A state that stores no owner could be anyone's.
+        group.is_unfilled() && (owner != 0 || self.has_set_aside(group.replica.group))
+    }
+
+    /// What remains of the state of a group whose replica here has ended: the copies in
+    /// `set-aside`, and those that other members have made for the present poll.
+    pub(super) fn cover_without_replica(&self, id: GroupId) -> Cover {
+        let records = self.records_or_seed();
+        let answers = records.polls.open.get(&id.0).into_iter().flat_map(|it| it.answers.values());
+        let elsewhere = answers.filter_map(|it| Some(it.saved()?.index.0));
+        let here = set_aside::files(&self.host, id).unwrap_or_default();
+        let here = here.iter().filter_map(|path| set_aside::open(&self.host, path).ok()?.reach());
+        let last = here.chain(elsewhere).max().filter(|_| self.host.has_removed(id));
+        last.map_or(Cover::Nothing, Cover::UpTo)
+    }
+
+    /// Checks that `group` may begin with a state on disk at `index`, which has stored `owner`.
+    pub(crate) fn check_opening(
+        &self,
+        group: &Group,
+        provenance: &Provenance,
+        index: u64,
+        owner: u64,
+    ) -> anyhow::Result<()> {
+        let id = group.replica.group;
+        let is_own = Provenance::is_own(self, id, owner);
+        // The first snapshot of such a timeline comes before any entry, and replaces the state.
+        let is_restored = || self.records_or_seed().lineage(id.0).timeline > 0;
+        let Some(file) = group.store.newest_file().filter(|it| it.replaces_state()) else {
+            if index == 0 || !self.has_leftover(group, owner) || !is_restored() {
+                return provenance.check_start(index, owner);
+            }
+            check_spare(id, index, is_own, Cover::Leftover)?;
+            group.began_with_leftover.store(true, SeqCst);
+            return Ok(());
+        };
+        // `Start::Restore` and a leader's snapshot are meant to replace whatever is on disk.
+        if file.has_state && (group.incarnation == 0 || file.head.installed.is_some()) {
+            return Ok(());
+        }
+        // The state must be left from a predecessor, a trial or an earlier attempt. One that stores
+        // no owner cannot show that, so a file marks the first attempt.
+        let mark = snapshot::restoring_path(&self.host, id);
+        let is_leftover = owner != 0
+            || set_aside::exists(&self.host, &mark)
+            || (group.incarnation > 0 && self.config.groups.factory.is_some())
+            || (file.has_state && self.has_set_aside(id));
+        let cover = if is_leftover { Cover::Leftover } else { Cover::Nothing };
+        let checked = check_spare(id, index, is_own, cover);
+        checked.map_err(|it| if file.has_state { it } else { loading::not_empty(id, index) })?;
+        Ok(write_durably(&*self.host.vfs, &mark, &[])?)
+    }
+
+    /// Removes the mark of [`Self::check_opening`], once no start can repeat the restore.
+    pub(crate) fn end_opening(&self, group: &Group) {
+        if group.store.newest_file().is_none_or(|it| !it.replaces_state()) {
+            // There usually is none, and the next opening removes one that stays.
+            let _ =
+                self.host.vfs.remove(&snapshot::restoring_path(&self.host, group.replica.group));
+        }
+    }
+
+    fn has_set_aside(&self, id: GroupId) -> bool {
+        set_aside::files(&self.host, id).is_ok_and(|files| !files.is_empty())
+    }
+}
+
+impl Group {
+    /// Whether it follows an earlier replica of its group, and has no state of its own. It must not
+    /// be open.
+    pub(super) fn is_unfilled(&self) -> bool {
+        self.incarnation > 0
+            && self.store.newest_file().is_none()
+            && self.log_end.load(SeqCst).max(self.reached.load(SeqCst)) == 0
+    }
+}
+
+impl SnapshotFile {
+    /// The last index that a restore of it reaches, if a restore can take it.
+    pub(super) fn reach(&self) -> Option<u64> {
+        let state = library_state::tail_start(&self.head.library);
+        self.replaces_state().then(|| self.last().index.0.max(state.unwrap_or(0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_is_spare_only_if_it_is_empty_or_own_and_covered() {
+        let is_spare = |index, is_own, cover| check_spare(GroupId(7), index, is_own, cover).is_ok();
+        for cover in [Cover::Nothing, Cover::UpTo(4), Cover::UpTo(5), Cover::Leftover] {
+            assert!(is_spare(0, false, cover) && !is_spare(5, false, cover), "{cover:?}");
+            let is_covered = matches!(cover, Cover::UpTo(5) | Cover::Leftover);
+            assert_eq!(is_spare(5, true, cover), is_covered, "{cover:?}");
+        }
+    }
+}
