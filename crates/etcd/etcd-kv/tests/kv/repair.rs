@@ -276,6 +276,11 @@ fn stalled_store_takes_rows_of_a_later_state_until_that_is_purged() {
     let request = own.request();
     let page = peer.store.reader().rows(&request).unwrap();
     peer.purge(1);
+    for table in TABLES {
+        let all = RowsRequest { table: table.0.into(), ..RowsRequest::default() };
+        let is_refused = peer.store.reader().rows(&all) == Err(NoRows::Purged);
+        assert_eq!(is_refused, ["rev", "idx"].contains(&table.0), "{}", table.0);
+    }
     assert_eq!(peer.store.reader().rows(&request), Err(NoRows::Purged));
     assert_eq!(own.store.patch(&request, &page, 0).unwrap(), Patched::Done);
     own.fetch(&Replica::at(&log, 62));
@@ -308,10 +313,13 @@ fn page_that_does_not_fit_changes_nothing() {
     let mut other_log = log.clone();
     other_log[20] = put("key20", "another history");
     let foreign = Replica::at(&other_log, 60).store.reader().rows(&request).unwrap();
+    other_log[20] = put("another key", "");
+    let unknown = Replica::at(&other_log, 60).store.reader().rows(&request).unwrap();
     let twice = [&good.rows[..], &good.rows].concat();
     let outside = vec![Row { key: "\u{7f}".into(), value: Bytes::new() }];
     for page in [
         foreign,
+        unknown,
         Rows { start: Vec::new(), ..good.clone() },
         Rows { end: None, ..good.clone() },
         Rows { end: Some(good.start.clone()), rows: Vec::new(), ..good.clone() },

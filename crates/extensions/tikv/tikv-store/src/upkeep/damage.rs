@@ -169,8 +169,9 @@ impl RegionStore {
         if others.is_empty() && replica.health == Health::Stalled {
             others = damaged;
         }
-        // Another one each time, in case the first choice is stalled too.
-        let turn = usize::try_from(replica.term.0).unwrap_or_default().checked_rem(others.len());
+        // Another one at each sweep, in case the first choice is ill too.
+        let sweep = self.now.0 / nanos(self.config.election_timeout).max(1);
+        let turn = usize::try_from(sweep).unwrap_or_default().checked_rem(others.len());
         if let Some(&to) = turn.and_then(|turn| others.get(turn)) {
             self.step(NodeEvent::TransferLeader { group: region.group(), to });
         }

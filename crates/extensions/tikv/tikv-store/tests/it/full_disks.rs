@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_duties::{DiskLevel, DiskRoom};
 use quorate_engine::Table;
 use quorate_tikv_region::{RegionId, StoreId};
-use quorate_tikv_store::{RegionError, RegionOrder};
+use quorate_tikv_store::{RegionError, RegionOrder, describe_packet};
 
 use crate::rig::{Rig, put_command, route};
 
@@ -17,7 +17,7 @@ const REGION: u64 = 2;
 const RESERVE: u64 = 100;
 const ROOMY: u64 = 1 << 40;
 
-/// Three stores, of which the first leads.
+/// Stores, of which the first leads.
 struct Disks {
     rig: Rig,
     rooms: BTreeMap<u32, Arc<DiskRoom>>,
@@ -25,10 +25,15 @@ struct Disks {
 
 impl Disks {
     fn new() -> Self {
-        let mut rig = Rig::new(3, &[]).started(3);
+        Self::of(3)
+    }
+
+    fn of(stores: u32) -> Self {
+        let mut rig = Rig::new(stores, &[]).started(stores);
         rig.order(REGION, RegionOrder::TransferLeader(StoreId(1))).unwrap();
         rig.run(500);
-        let rooms: BTreeMap<_, Arc<DiskRoom>> = (1..=3).map(|id| (id, Arc::default())).collect();
+        let rooms: BTreeMap<_, Arc<DiskRoom>> =
+            (1..=stores).map(|id| (id, Arc::default())).collect();
         for (id, room) in &rooms {
             rig.handle(*id).follow_disk(Arc::clone(room));
         }
@@ -107,6 +112,38 @@ fn full_store_hands_over_every_region() {
     disks.run(500);
     assert!(disks.leader(1) != 1 && disks.leader(REGION) != 1);
     disks.grow("a").unwrap();
+}
+
+#[test]
+fn full_leader_hands_over_to_no_other_full_store() {
+    let mut disks = Disks::of(5);
+    let before = disks.rig.leader(REGION).1.term;
+    disks.set_free(5, 90);
+    disks.set_free(1, 90);
+    disks.run(1_000);
+    assert_eq!(disks.rig.leader(REGION).1.term, before.next());
+}
+
+#[test]
+fn full_follower_that_restarts_does_not_keep_the_region_awake() {
+    let mut disks = Disks::new();
+    disks.set_free(3, 90);
+    disks.grow("a").unwrap();
+    disks.rig.stop(3);
+    disks.run(2_000);
+    disks.rig.muted = Some(3);
+    disks.rig.start(3).unwrap();
+    disks.run(4_000);
+    disks.rig.muted = None;
+    disks.rig.recorded = Some(Vec::new());
+    disks.run(2_000);
+    let sent = |store: u32, kind: &str| {
+        let packets = disks.rig.recorded.iter().flatten().filter(|it| it.0 == store);
+        let texts: Vec<_> = packets.map(|it| describe_packet(&it.2)).collect();
+        let mut messages = texts.iter().flat_map(|it| it.split("Raft { region: "));
+        messages.any(|it| it.starts_with("RegionId(2)") && it.contains(kind))
+    };
+    assert!(sent(3, "RequestVote") && !sent(1, "Heartbeat"));
 }
 
 #[test]
