@@ -89,9 +89,10 @@ impl<W: Workload> Simulation<W> {
     /// machine. During the faults, the members change to this workload's release one at a time,
     /// back, and forward again. Then every group's version is raised.
     ///
-    /// A member's clients propose the commands of its release. This workload's reads and model judge
-    /// both releases, so until the raise both must give the same answers and the same states. A state
-    /// on disk changes its release through a snapshot, so a change of its schema is not tested.
+    /// A member's clients propose the commands of its release. This workload's reads and model
+    /// judge both releases, so until the raise both must give the same answers and the same states.
+    /// A state on disk changes its release through a snapshot, so a change of its schema is not
+    /// tested.
     ///
     /// # Panics
     /// If a promise is broken. The message is the [`Failure`].

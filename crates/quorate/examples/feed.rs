@@ -1,8 +1,9 @@
 //! A feed of changes: a subscriber follows a group, and notices when the group is rolled back.
 //!
 //! The state machine keeps its newest changes, so any member can serve the feed, and a subscriber
-//! can go on at another member. A subscriber holds a cursor, which identifies the whole history that
-//! it has seen. If the group's history does not contain that cursor, the subscriber begins anew.
+//! can go on at another member. A subscriber holds a cursor, which identifies the whole history
+//! that it has seen. If the group's history does not contain that cursor, the subscriber begins
+//! anew.
 //!
 //! ```sh
 //! cargo run -p quorate --example feed
@@ -21,8 +22,8 @@ use serde::{Deserialize, Serialize};
 const GROUP: u64 = 7;
 /// A subscriber that lags by more changes than this begins anew.
 const CHANGES_MAX: usize = 1_000;
-/// The pause while a recovery replaces the replica.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The longest pause while a recovery replaces the replica.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// A point in a history. The index alone would not do: a forced cluster uses indexes again.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -104,7 +105,10 @@ async fn next_update(member: &Replica<Store>, cursor: Cursor) -> Result<(Update,
         match attempt.await {
             // The group is idle, has no leader, or is being recovered.
             Err(Error::Timeout | Error::NoLeader | Error::Unknown(_)) => {}
-            Err(Error::NotHere) if is_placed_here(member) => tokio::time::sleep(PAUSE).await,
+            Err(Error::NotHere) if is_placed_here(member) => {
+                // The steps of a recovery are entries of group 0.
+                _ = member.read(|_| ()).after(member.applied() + 1).timeout(PAUSE).await;
+            }
             outcome => return outcome,
         }
     }

@@ -166,13 +166,15 @@ pub enum Error {
     /// The command [needs](crate::Machine::version_of) this version, and the group has a lower one.
     /// Nothing was done.
     #[error(
-        "the command needs version {0} of its group: upgrade all members, and call `Member::raise_version`"
+        "the command needs version {0} of its group: upgrade all members, and call \
+         `Member::raise_version`"
     )]
     VersionNotRaised(u32),
     /// The member with this number has a lower [version](crate::Machine::VERSION) than the call
     /// needs, or announces none. Nothing was done.
     #[error(
-        "member {0} runs an older version of the state machine, or does not answer: upgrade and start it, or remove it"
+        "member {0} runs an older version of the state machine, or does not answer: upgrade and \
+         start it, or remove it"
     )]
     OlderProgram(u64),
     /// The disk of this member has no room for the command or the snapshot, or the voters that have

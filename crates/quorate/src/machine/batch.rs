@@ -31,8 +31,9 @@ impl<C> Batch<C> {
         Self { version, ..self }
     }
 
-    /// The group's [version](crate::Member::version) at these commands. It is the same for a command
-    /// on every member and in every replay, so `apply` may depend on it. No batch spans a raise.
+    /// The group's [version](crate::Member::version) at these commands. It is the same for a
+    /// command on every member and in every replay, so `apply` may depend on it. No batch spans a
+    /// raise.
     pub fn version(&self) -> u32 {
         self.version
     }

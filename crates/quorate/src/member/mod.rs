@@ -158,7 +158,7 @@ impl<M: StateMachine> Member<M> {
         self.process().until_unfenced(&self.0.state.group).await
     }
 
-    /// Keeps a command out of the log if it would stop every member. Returns the version that it needs.
+    /// Keeps a command out of the log if it would stop every member. Returns its version.
     fn check(command: &[u8]) -> Result<u32, Error> {
         if command.len() > COMMAND_BYTES_MAX {
             return Err(Error::TooLarge);

@@ -120,7 +120,8 @@ impl<M: StateMachine> Member<M> {
         Err(if was_applied { Error::AlreadyApplied } else { Error::VersionNotRaised(version) })
     }
 
-    /// Whether the group had `version` before this call. This member may not have applied the raise.
+    /// Whether the group had `version` before this call. This member may not have applied the
+    /// raise.
     async fn has_version(&self, version: u32) -> Result<bool, Error> {
         if self.version() < version {
             self.until_unfenced().await?;

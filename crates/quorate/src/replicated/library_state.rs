@@ -24,8 +24,8 @@ const RESTORES_VERSION: u8 = 6;
 /// As version 4, for a tail with ticks. Release 0.4.0 would fail in the middle of such a tail. With
 /// this version it asks for a later release instead.
 const TICKING_TAIL_VERSION: u8 = 7;
-/// The group's version, and then version 6, 5 or one of the first three. Written only after a raise,
-/// which needs command version 7.
+/// The group's version, and then version 6, 5 or one of the first three. Written only after a
+/// raise, which needs command version 7.
 const RAISED_VERSION: u8 = 8;
 /// The polls, and then version 8, 6, 5 or one of the first three. They need command version 7.
 const POLLS_VERSION: u8 = 9;

@@ -160,7 +160,8 @@ impl Setup {
         }
     }
 
-    /// Deposits 1 at a time into an account of its own, and repeats some requests at another member.
+    /// Deposits 1 at a time into an account of its own, and repeats some requests at another
+    /// member.
     fn deposit_until(&self, account: &str, is_over: &AtomicBool, total: &AtomicU64) {
         let Reply::Opened(mut id) = self.ask(&[1, 2, 3], &Request::Open) else { panic!() };
         let mut members = [1, 2, 3];
