@@ -16,6 +16,8 @@ mod examples;
 mod further_groups;
 #[path = "members/groups.rs"]
 mod groups;
+#[path = "members/imports.rs"]
+mod imports;
 #[path = "members/machines.rs"]
 mod machines;
 #[path = "members/membership.rs"]

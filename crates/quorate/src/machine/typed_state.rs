@@ -46,6 +46,9 @@ impl Form {
 pub(crate) trait TypedState: Send {
     fn write(&self, form: Form, to: &mut dyn Write) -> Result<(), BoxError>;
 
+    /// A hash of the state that ignores the order of maps and sets.
+    fn content_hash(&self) -> Option<u64>;
+
     /// Decodes `from` as a restore would, and compares the result with this state.
     fn read_back(&self, from: &mut dyn Read) -> Result<(), Unreadable>;
 }

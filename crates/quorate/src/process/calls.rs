@@ -19,7 +19,8 @@ use quorate_node::PeerMessage;
 use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
 use super::{
-    Group, Process, addresses, notices, relay, reports, restoring, retirement::Purpose, room,
+    Group, Process, addresses, initial_state, notices, relay, reports, restoring,
+    retirement::Purpose, room,
 };
 use crate::{
     codec::{Decoder, Encoder},
@@ -166,6 +167,16 @@ impl Process {
             }
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&relay::RECORDS) => {
                 self.take_records(&body);
+            }
+            Some(ServiceMessage::Request { body, .. })
+                if body.first() == Some(&initial_state::QUESTION) =>
+            {
+                self.take_initial_question(from, &body);
+            }
+            Some(ServiceMessage::Request { body, .. })
+                if body.first() == Some(&initial_state::ANSWER) =>
+            {
+                self.take_initial_answer(from, &body);
             }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);

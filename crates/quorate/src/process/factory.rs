@@ -184,9 +184,10 @@ impl Config {
     }
 
     /// How long the copy of a deleted replica stays in the folder `set-aside` of the data
-    /// directory; a day by default. The time begins again at each start, and with each new copy of
-    /// the group. That of a [lost](crate::Error::GroupLost) group stays until the group is
-    /// restored, given up or removed.
+    /// directory; a day by default. Only the time for which the member runs counts, across its
+    /// restarts, and it begins again with each new copy of the group. The copy of a
+    /// [lost](crate::Error::GroupLost) group stays until the group is restored, given up or
+    /// removed.
     ///
     /// A recovery or a removal fails if the copy cannot be written, unless this time is zero.
     #[must_use]

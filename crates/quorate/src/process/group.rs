@@ -23,6 +23,7 @@ use quorate_raft::{EntryId, GroupId, Index, Membership, Mono, NodeId, SnapshotMe
 use super::{
     ReplicaPhase,
     fence::Fence,
+    initial_state::InitialState,
     leader::Pause,
     log_budget::LogShare,
     retirement::{Copying, Purpose},
@@ -104,6 +105,7 @@ pub(crate) struct Group {
     pub(crate) is_on_disk: OnceLock<bool>,
     pub(crate) reader: LogReader,
     pub(super) fence: Arc<Fence>,
+    pub(super) initial_state: Mutex<InitialState>,
     pub(super) copying: Mutex<Copying>,
     /// What its last copy has found, and the purpose of that.
     pub(super) answer: Mutex<Option<(Purpose, Answer)>>,
@@ -182,6 +184,7 @@ impl Group {
             is_on_disk: OnceLock::new(),
             reader: reader.clone(),
             fence: Arc::clone(fence),
+            initial_state: Mutex::default(),
             copying: Mutex::default(),
             answer: Mutex::default(),
             began_with_leftover: AtomicBool::new(false),

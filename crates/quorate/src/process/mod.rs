@@ -9,6 +9,7 @@ mod factory;
 mod fence;
 mod group;
 mod incarnations;
+mod initial_state;
 mod leader;
 mod log_budget;
 mod notices;
@@ -20,6 +21,7 @@ mod removals;
 mod replicas;
 mod reports;
 mod restoring;
+mod retention;
 mod retirement;
 mod room;
 mod roster;
@@ -52,6 +54,7 @@ pub(crate) use self::{
     calls::{Question, decode_hash, decode_progress},
     factory::GroupSettings,
     group::{AnyState, Group, Surroundings},
+    initial_state::Beginning,
     replicas::{ReplicaPhase, attach},
     restoring::Progress,
     retirement::HANGS,
@@ -71,8 +74,7 @@ pub(crate) struct Process {
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
     pub(crate) appliers: Arc<Appliers>,
     absent: Mutex<Absent>,
-    /// Since when each group has been set aside in this run.
-    set_aside: Mutex<BTreeMap<GroupId, Mono>>,
+    set_aside: Mutex<retention::Retention>,
     restores: Mutex<restoring::Restores>,
     proposed: Mutex<answers::Proposed>,
     /// A random number, so that a reply to an earlier run matches nothing.

@@ -9,9 +9,9 @@ use std::{
 };
 
 use anyhow::Context;
-use quorate_host::{Inspection, Waiter, nanoseconds};
+use quorate_host::{Inspection, Waiter};
 use quorate_node::ProposeError;
-use quorate_raft::{EntryId, GroupId, Mono};
+use quorate_raft::{EntryId, Mono};
 
 use super::{Group, Process, ReplicaPhase, answers::reason, spare::Cover};
 use crate::{
@@ -368,64 +368,6 @@ impl Process {
             End::Discarded => !has_undo,
             End::Replaced => !has_undo && !set_aside::has_short_name(&self.host, id),
         }
-    }
-
-    /// Lists the groups that earlier runs have set aside.
-    pub(crate) fn find_set_aside(&self) -> anyhow::Result<()> {
-        let now = self.host.clock.now();
-        *self.set_aside.lock() = set_aside::tidy(&self.host)?.iter().map(|id| (*id, now)).collect();
-        Ok(())
-    }
-
-    /// Deletes the files that have been set aside for long enough.
-    pub(super) fn expire_set_aside(self: &Arc<Self>, now: Mono) {
-        let is_replayed = self.first.replica.status.applied() >= self.first.log_end.load(SeqCst);
-        if !is_replayed || self.set_aside.lock().is_empty() {
-            return;
-        }
-        let records = self.records_or_seed();
-        let expires = |id: &GroupId, at: &mut Mono| {
-            // The file may be the last copy of a lost group, or the one that a recovery relies on.
-            if records.is_lost(id.0) || self.relies_on_copy(&records, *id) {
-                *at = now;
-                return false;
-            }
-            now.since(*at) >= nanoseconds(self.config.groups.keeps_set_aside)
-        };
-        let over: Vec<_> = self.set_aside.lock().extract_if(.., expires).collect();
-        for (id, _) in over {
-            self.in_job("delete-group", move |this| {
-                let deleted = catch(|| {
-                    let _alone = this.deleting.lock();
-                    let is_renewed = this.set_aside.lock().contains_key(&id);
-                    if is_renewed || this.relies_on_copy(&this.records_or_seed(), id) {
-                        this.set_aside.lock().insert(id, now);
-                        return Ok(());
-                    }
-                    // A later replica may have taken its place.
-                    if this.group(id).is_none() {
-                        this.delete_ended_state(id, true)?;
-                    }
-                    Ok(set_aside::delete(&this.host, id)?)
-                });
-                if let Err(error) = deleted {
-                    let error = format!("{error:#}");
-                    tracing::warn!(
-                        group = id.0,
-                        error,
-                        "a group stays set aside until the next start"
-                    );
-                }
-            });
-        }
-    }
-
-    fn relies_on_copy(&self, records: &Records, id: GroupId) -> bool {
-        let is_ending =
-            |group: Arc<Group>| group.is_copying() || self.end_of(records, &group).is_some();
-        records.holds.contains_key(&id.0)
-            || self.is_trying(id)
-            || self.group(id).is_some_and(is_ending)
     }
 }
 

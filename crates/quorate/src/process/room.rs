@@ -218,7 +218,33 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+    use quorate_raft::{GroupId, Term};
+
     use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn full_leader_takes_only_the_librarys_own_forwarded_entries() {
+        let mut cluster = TestCluster::new(1);
+        cluster.leave(1, Some(100_000));
+        let member = cluster.member(1);
+        let process = member.process();
+        let takes = |command: &[u8]| {
+            let mut proposal = BytesMut::new();
+            Envelope::begin(NodeId(2), 0, &mut proposal);
+            proposal.extend_from_slice(command);
+            process.has_room_for(&PeerMessage::Forward {
+                group: GroupId(0),
+                term: Term(1),
+                incarnation: 0,
+                number: 0,
+                proposals: vec![proposal.freeze()],
+            })
+        };
+        assert!(takes(b"command") && !(0..1_000).all(|_| takes(b"command")));
+        assert!(takes(&Command::Tick.encode()) && !takes(b"command"));
+    }
 
     #[test]
     fn majority_has_the_room_of_its_fullest_voter() {

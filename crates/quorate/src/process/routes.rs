@@ -15,7 +15,7 @@ use quorate_host::{Clock, Peers, SYSTEM_GROUP, ServiceMessage};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
-use super::{Process, fence::Fence};
+use super::{Process, fence::Fence, initial_state::term_of_first_entries};
 use crate::replicated::{Records, mix};
 
 /// A group and a peer: as Raft knows them, or as the transport does.
@@ -173,19 +173,23 @@ impl Process {
         mut from: NodeId,
         mut message: PeerMessage,
     ) -> Option<ServiceMessage> {
+        let first = term_of_first_entries(&message).map(|term| (term, from, message.clone()));
+        let hand_in = |from, message: PeerMessage| {
+            let may_replay = first
+                .zip(message.group())
+                .is_none_or(|((term, node, sent), group)| self.may_replay(group, term, node, sent));
+            let passes = may_replay && self.has_room_for(&message);
+            passes.then(|| self.host.take_peer_message(from, message))?
+        };
         if message.group().is_none_or(|group| group == SYSTEM_GROUP) {
-            return self.hand_in(from, message);
+            return hand_in(from, message);
         }
         // No successor is made while the lock is held.
         let routes = self.router.routes.read_recursive();
         let passes = routes.pass(&routes.inward, &mut from, &mut message)
             && !self.router.is_fenced(&message)
             && !self.muted.load().contains(&message.group()?);
-        passes.then(|| self.hand_in(from, message))?
-    }
-
-    fn hand_in(&self, from: NodeId, message: PeerMessage) -> Option<ServiceMessage> {
-        self.has_room_for(&message).then(|| self.host.take_peer_message(from, message))?
+        passes.then(|| hand_in(from, message))?
     }
 }
 

@@ -46,7 +46,9 @@ pub enum Start {
 
 impl Config {
     /// Starts the member: recovers its directory, listens for peers, and runs in the background.
-    /// `machine` is the state machine before any command, or one on disk as it was left.
+    /// `machine` is the state machine before any command, or one on disk as it was left. At a
+    /// cluster's first start it may hold a service's existing data, which every founder must have
+    /// too, and which later members get from the cluster.
     ///
     /// # Errors
     /// The directory is damaged, in use or another member's, the address cannot be bound, a setting

@@ -4,6 +4,7 @@
 //! applied. For an on-disk state machine it syncs that instead, and writes only the library's part.
 
 mod applying;
+mod beginning;
 mod hashes;
 pub(crate) mod library_state;
 mod lineage;
@@ -43,6 +44,7 @@ use quorate_raft::{EntryId, EntryKind, Index};
 
 use self::applying::{Applying, Batch};
 pub(crate) use self::{
+    beginning::Fingerprint,
     hashes::{Hashes, StateHash},
     lineage::{ReplicaChange, mix, replica_id},
     on_disk::Provenance,
@@ -160,11 +162,9 @@ impl<M: StateMachine> Replicated<M> {
             counters: Arc::clone(&process.counters),
             not_sync: PhantomData,
         };
-        if let Some(file) = store.newest_file() {
-            this.become_file(&file)?;
-            if this.is_on_disk {
-                process.end_opening(&this.state.group);
-            }
+        this.begin()?;
+        if this.is_on_disk && store.newest_file().is_some() {
+            process.end_opening(&this.state.group);
         }
         let state = Arc::downgrade(&this.state);
         store.export_with(move || state.upgrade().context("the member has ended")?.freeze());
@@ -407,6 +407,10 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         let file = self.state.group.store.install(install)?;
         self.become_file(&file)
+    }
+
+    fn look(&mut self) -> anyhow::Result<()> {
+        self.state.group.check_initial_state()
     }
 
     fn change_role(&mut self, _: &RoleChange) {

@@ -188,6 +188,15 @@ fn one_full_disk_stays_the_trouble_of_its_member() {
 }
 
 #[test]
+fn leader_refuses_commands_that_no_majority_can_store() {
+    let mut cluster = TestCluster::new(3);
+    cluster.propose(1, &adding(1 << 20)).unwrap();
+    (2..=3).for_each(|id| cluster.leave(id, Some(SMALL_FILES_BYTES)));
+    assert_eq!(cluster.propose(1, &adding(100_000)), Err(Error::DiskFull));
+    assert_eq!(cluster.read(1), Ok(1 << 20));
+}
+
+#[test]
 fn full_cluster_refuses_commands_everywhere() {
     let mut cluster = TestCluster::new(3);
     cluster.propose(1, &adding(1 << 20)).unwrap();

@@ -49,7 +49,8 @@ const GROUP_TAG: &[u8] = b"group";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) applied: EntryId,
-    /// The last index that the state machine was given.
+    /// The last index that the state machine was given. The snapshot of an initial state has the
+    /// hash of that state here.
     pub(crate) given: u64,
     /// Sessions and records.
     pub(crate) library: Bytes,

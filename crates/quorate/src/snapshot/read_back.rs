@@ -32,6 +32,8 @@ impl SnapshotStore {
         };
         let replica = self.replica.get().and_then(Weak::upgrade);
         let is_upgraded = replica.is_some_and(|it| it.host.command_version() >= DEPLOYS_VERSION);
+        // No peer gets an initial state, and a later release of the program may have to read it.
+        let is_upgraded = is_upgraded || head.applied.index.0 == 0;
         Form::first_readable(if is_upgraded { Form::CURRENT } else { Form::RELEASED }, |form| {
             let write =
                 |to: &mut dyn Write| catch(|| typed.write(form, to).map_err(|it| anyhow!(it)));

@@ -4,7 +4,7 @@
 //! second name of the copy that an undo needs. Other files of the group have a number after that.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
 };
@@ -13,6 +13,7 @@ use anyhow::Context;
 use quorate_host::Host;
 use quorate_raft::{EntryId, GroupId};
 use quorate_vfs::Open;
+use siphasher::sip::SipHasher13;
 
 use super::{SnapshotFile, file::HEADER_BYTES, link};
 use crate::{
@@ -125,19 +126,33 @@ pub(crate) fn files(host: &Host, group: GroupId) -> io::Result<Vec<PathBuf>> {
     Ok(names.filter(|name| group_of(name) == Some(group)).map(|it| dir(host).join(it)).collect())
 }
 
-/// At a start, removes unfinished copies, and returns the groups that have a file here.
-pub(crate) fn tidy(host: &Host) -> anyhow::Result<BTreeSet<GroupId>> {
-    let names = match host.vfs.list(&dir(host)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        listed => listed.with_context(|| format!("list {}", dir(host).display()))?,
-    };
-    for name in names.iter().filter(|name| name.ends_with(DRAFT)) {
+fn names(host: &Host) -> anyhow::Result<Vec<String>> {
+    match host.vfs.list(&dir(host)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.with_context(|| format!("list {}", dir(host).display())),
+    }
+}
+
+/// The groups that have a file here, each with a hash of its files' names.
+pub(crate) fn hashes(host: &Host) -> anyhow::Result<BTreeMap<GroupId, u64>> {
+    let mut hashes = BTreeMap::new();
+    for name in names(host)? {
+        if let Some(group) = group_of(&name) {
+            *hashes.entry(group).or_default() ^= SipHasher13::new().hash(name.as_bytes());
+        }
+    }
+    Ok(hashes)
+}
+
+/// At a start, removes unfinished copies, and returns the [`hashes`].
+pub(crate) fn tidy(host: &Host) -> anyhow::Result<BTreeMap<GroupId, u64>> {
+    for name in names(host)?.iter().filter(|name| name.ends_with(DRAFT)) {
         if name.split('.').next().and_then(group_of_file).is_some() {
             let path = dir(host).join(name);
             host.vfs.remove(&path).with_context(|| format!("remove {}", path.display()))?;
         }
     }
-    Ok(names.iter().filter_map(|name| group_of(name)).collect())
+    hashes(host)
 }
 
 /// Deletes a group's files.

@@ -81,8 +81,8 @@ fn commands_go_on_while_a_snapshot_is_written_and_its_failure_loses_nothing() {
     for (size, succeeds) in [(0, true), (65_535, true), (1, false), (200_000, true), (1, true)] {
         let (begun, has_begun) = channel();
         let (verdict, waits) = channel();
-        let machine = Bytes { gate: Mutex::new(Some((begun, waits))), ..Bytes::default() };
-        let member = cluster.config(1).snapshot_count(1_000).launch(machine).unwrap();
+        let member = cluster.config(1).snapshot_count(1_000).launch(Bytes::default()).unwrap();
+        block_on(member.read(|it| *it.gate.lock().unwrap() = Some((begun, waits)))).unwrap();
         assert!(block_on(member.read(content)).unwrap() == expected);
         let command: String = (' '..='~').cycle().take(size).collect();
         block_on(member.propose(&command)).unwrap();
@@ -129,7 +129,8 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     member.add_learner(2, cluster.address(2)).await.unwrap();
     cut(std::slice::from_ref(&member)).await;
     let stored = disks[0].lock().unwrap().clone();
-    assert_eq!((&*stored.bytes, stored.applies, stored.snapshots), (&b"abcd"[..], 4, 0));
+    // The one snapshot was hashed at the first start.
+    assert_eq!((&*stored.bytes, stored.applies, stored.snapshots), (&b"abcd"[..], 4, 1));
 
     let why = start(cluster.config(2), &disks[0]).unwrap_err().to_string();
     assert!(why.contains("has no log of it"), "{why}");
@@ -231,7 +232,10 @@ async fn far_too_deep_state_is_backed_up_and_aborts_nothing() {
 async fn lose_too_deep_member(cluster: &Cluster) -> (Start, u64) {
     let backup = cluster.root.path().join("backup");
     let config = cluster.config(1).snapshot_count(10_000);
-    let member = config.open(Start::Found, Nested::default()).await.unwrap();
+    config.clone().launch(Nested::default()).unwrap().read(|_| ()).await.unwrap();
+    // A directory of release 0.5.0 has no snapshot of the initial state.
+    std::fs::remove_file(cluster.dir(1).join("snapshots/0000000000000001-0")).unwrap();
+    let member = config.open(Start::Resume, Nested::default()).await.unwrap();
     member.propose(&3_000).await.unwrap();
     let index = member.status().await.unwrap().commit;
     member.backup_all(&backup).await.unwrap();

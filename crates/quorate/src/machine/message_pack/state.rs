@@ -4,7 +4,11 @@ use std::io::{Read, Write};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Survey, compare::compare, decode::state_from_read};
+use super::{
+    Survey,
+    compare::{compare, content_hash},
+    decode::state_from_read,
+};
 use crate::{
     BoxError,
     fatal::catch,
@@ -32,6 +36,10 @@ fn not_encoded(error: BoxError) -> BoxError {
 impl<M: Serialize + DeserializeOwned + Send> TypedState for Cloned<M> {
     fn write(&self, form: Form, to: &mut dyn Write) -> Result<(), BoxError> {
         self.survey.write(to, &self.state, form).map_err(not_encoded)
+    }
+
+    fn content_hash(&self) -> Option<u64> {
+        content_hash(&self.state)
     }
 
     fn read_back(&self, from: &mut dyn Read) -> Result<(), Unreadable> {

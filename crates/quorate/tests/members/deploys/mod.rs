@@ -57,7 +57,8 @@ impl Machine for Untouched {
     }
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
-        Ok(FrozenState::new(|_| Ok(())))
+        // It begins as the other programs do, so their initial state need not be restored.
+        Program::<0>::default().snapshot()
     }
 
     fn restore(&mut self, _: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {

@@ -146,7 +146,7 @@ async fn group_is_removed_although_its_last_snapshot_cannot_be_written() {
     let member = start(cluster.config(1).snapshot_count(1_000)).await;
     member.create_group(7, &[1]).await.unwrap();
     add(&replica(&member, 7).await, 0..1).await;
-    std::fs::remove_dir(cluster.path("1/snapshots")).unwrap();
+    std::fs::remove_dir_all(cluster.path("1/snapshots")).unwrap();
     member.remove_group(7).await.unwrap();
     add(&member, 0..1).await;
 }

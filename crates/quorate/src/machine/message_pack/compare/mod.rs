@@ -37,6 +37,11 @@ pub(super) fn compare<T: Serialize>(original: &T, copy: &T) -> Result<(), Unread
     Ok(())
 }
 
+/// The hash by which `value` is compared; `None` if it cannot be serialized.
+pub(super) fn content_hash<T: Serialize>(value: &T) -> Option<u64> {
+    Summary::of(value, false).hash
+}
+
 /// The outcome of a [`Pass`].
 struct Summary {
     /// `None` if the value cannot be serialized in this form.

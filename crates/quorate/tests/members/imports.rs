@@ -1,0 +1,147 @@
+//! Clusters and groups that begin with existing data.
+
+use std::collections::HashMap;
+
+use quorate::{FatalKind, ReplicaState};
+use serde::{Deserialize, Serialize};
+
+use super::{cluster::*, *};
+
+/// The numbers below `count`.
+fn imported(count: u64) -> Numbers {
+    Numbers((0..count).collect())
+}
+
+/// A member that takes no snapshot by itself, so that its log begins at index 1.
+fn config(cluster: &Cluster, id: u64) -> Config {
+    cluster.config(id).snapshot_count(10_000)
+}
+
+/// Numbers in a database that outlives its state machine.
+#[derive(Clone, Default)]
+struct Database(Arc<Mutex<(Vec<u64>, LogPosition)>>);
+
+impl Machine for Database {
+    type Command = u64;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
+
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<()>, BoxError> {
+        let mut stored = self.0.lock().unwrap();
+        stored.1 = batch.position();
+        Ok(batch.map(|_, number| stored.0.push(number)))
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        let numbers = self.0.lock().unwrap().0.clone();
+        Ok(FrozenState::new(move |to| Ok(serde_json::to_writer(to, &numbers)?)))
+    }
+
+    fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
+        *self.0.lock().unwrap() = (serde_json::from_reader(from)?, position);
+        Ok(())
+    }
+
+    fn position(&self) -> Option<LogPosition> {
+        Some(self.0.lock().unwrap().1)
+    }
+
+    fn sync(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Prices(HashMap<u64, u64>);
+
+impl Machine for Prices {
+    type Command = u64;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = Self;
+
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<()>, BoxError> {
+        Ok(batch.map(|_, item| _ = self.0.remove(&item)))
+    }
+}
+
+#[tokio::test]
+async fn imported_state_survives_a_restart_and_reaches_a_new_member() {
+    let cluster = Cluster::new(28951, 1);
+    add(&config(&cluster, 1).launch(imported(3)).unwrap(), 3..5).await;
+    let first = started(config(&cluster, 1));
+    has(&first, 5).await;
+    first.add_voter(2, cluster.address(2)).await.unwrap();
+    has(&started(config(&cluster, 2)), 5).await;
+}
+
+#[tokio::test]
+async fn new_member_with_the_same_initial_state_replays_the_log() {
+    let cluster = Cluster::new(28952, 1);
+    let first = config(&cluster, 1).launch(imported(3)).unwrap();
+    first.add_voter(2, cluster.address(2)).await.unwrap();
+    let second = config(&cluster, 2).launch(imported(3)).unwrap();
+    has(&second, 3).await;
+    assert_eq!(metric(&second, "quorate_snapshots_installed_total"), 0);
+}
+
+#[tokio::test]
+async fn imported_database_reaches_a_new_member_after_a_restart() {
+    let cluster = Cluster::new(28953, 1);
+    let database = Database::default();
+    database.0.lock().unwrap().0 = vec![0, 1];
+    config(&cluster, 1).launch(database.clone()).unwrap().propose(&2).await.unwrap();
+    let first = config(&cluster, 1).launch(database).unwrap();
+    first.add_voter(2, cluster.address(2)).await.unwrap();
+    let second = config(&cluster, 2).launch(Database::default()).unwrap();
+    assert_eq!(second.read(|it| it.0.lock().unwrap().0.clone()).await, Ok(vec![0, 1, 2]));
+}
+
+#[tokio::test]
+async fn founders_agree_on_a_map_in_any_order() {
+    let cluster = Cluster::new(28954, 2);
+    let prices = || Prices((0..100).map(|item| (item, 2 * item)).collect());
+    let members = [1, 2].map(|id| config(&cluster, id).launch(prices()).unwrap());
+    members[0].propose(&7).await.unwrap();
+    assert_eq!(members[1].read(|it| it.0.len()).await, Ok(99));
+}
+
+#[tokio::test]
+async fn founder_with_other_data_than_the_majority_ends() {
+    for (port, leader) in [(28955, 1), (28956, 2)] {
+        let cluster = Cluster::new(port, 3);
+        let start = |id| {
+            let timeout = Duration::from_millis(if id == leader { 300 } else { 1_500 });
+            let machine = if id == 1 { Numbers(vec![2, 1, 0]) } else { imported(3) };
+            config(&cluster, id).election_timeout(timeout).launch(machine).unwrap()
+        };
+        let members = [1, 2, 3].map(start);
+        assert!(end_of(&members[0]).await.contains("begins with other data"));
+        assert_eq!(members[0].stop().unwrap_err().kind(), FatalKind::Mismatch);
+        has(&members[1], 3).await;
+        has(&members[2], 3).await;
+    }
+}
+
+#[tokio::test]
+async fn further_groups_get_the_data_of_their_first_members() {
+    let cluster = Cluster::new(28957, 3);
+    // Group 7 has data on member 1 alone, and group 8 on the two others.
+    let start = |id: u64| {
+        let open = move |group| Ok(imported(if (id == 1) == (group == 7) { 3 } else { 0 }));
+        started(config(&cluster, id).groups(open))
+    };
+    let members = [1, 2, 3].map(start);
+    members[0].create_group(7, &[1]).await.unwrap();
+    members[0].set_group_members(7, &[1, 2]).await.unwrap();
+    has(&members[1].replica(7).await.unwrap(), 3).await;
+
+    members[0].create_group(8, &[1, 2, 3]).await.unwrap();
+    let is = |state| members[0].group_status(8).is_some_and(|it| it.replica == state);
+    until(async || is(ReplicaState::Failed)).await;
+    has(&members[1].replica(8).await.unwrap(), 3).await;
+    members[0].rebuild_group(8).await.unwrap();
+    until(async || is(ReplicaState::Open)).await;
+    has(&members[0].replica(8).await.unwrap(), 3).await;
+}
