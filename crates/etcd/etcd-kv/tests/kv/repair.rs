@@ -288,6 +288,17 @@ fn stalled_store_takes_rows_of_a_later_state_until_that_is_purged() {
 }
 
 #[test]
+fn page_is_outdated_once_the_own_purge_has_passed_its_request() {
+    let mut log = plain_log();
+    log.extend([put("key01", "new"), compact(3)]);
+    let mut own = Replica::at(&log, 61).spoil(b"<value 50>");
+    let request = own.request();
+    let page = Replica::at(&log, 61).store.reader().rows(&request).unwrap();
+    assert!(own.apply(&log, 62) && own.purge(1));
+    assert_eq!(own.store.patch(&request, &page, 0).unwrap(), Patched::Outdated);
+}
+
+#[test]
 fn range_comes_from_two_peers_that_each_lack_a_part() {
     let log = plain_log();
     let mut own = Replica::at(&log, 60).restart(|replica| {

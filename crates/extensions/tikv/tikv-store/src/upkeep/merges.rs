@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use quorate_probe::rare;
 use quorate_raft::Mono;
 use quorate_tikv_region::{
-    AdminCommand, MergeAttempt, MergeIntent, MergeState, RegionDescriptor, RegionId, StoreId,
+    AdminCommand, MergeAttempt, MergeIntent, MergeState, RegionDescriptor, RegionId, ReplicaId,
+    StoreId,
 };
 
 use crate::{
@@ -210,6 +211,13 @@ impl RegionStore {
             if source.state().apply(source.applied.index, &command).is_ok() {
                 self.propose_admin(region, &command, None);
             }
+        } else if let Some(leader) = source.leader.map(ReplicaId::store)
+            && is_frozen
+            && ![from, self.id].contains(&leader)
+        {
+            // The two leaders may not reach each other, and the source must thaw all the same.
+            let intent = intent.clone();
+            self.outbox.push(leader, StoreMessage::MergeRequest { intent, is_aborted });
         }
         Ok(())
     }

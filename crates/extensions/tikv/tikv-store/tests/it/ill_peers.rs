@@ -117,6 +117,20 @@ fn store_that_confirms_no_merge_freezes_a_region_once() {
     rig.order(3, absorb()).unwrap();
 }
 
+#[test]
+fn source_thaws_although_the_leader_of_the_target_cannot_reach_its_leader() {
+    let mut rig = led_by_store_1(&["m".to_owned()]);
+    rig.order(2, RegionOrder::TransferLeader(StoreId(2))).unwrap();
+    rig.run(200);
+    rig.running[&3].ports.holds_flushes.store(true, Relaxed);
+    let (handle, status) = rig.leader(3);
+    handle.order(RegionId(3), status.descriptor.epoch, RegionOrder::Absorb(RegionId(2)), drop);
+    rig.until(|rig| rig.running[&3].store.replicas().any(|it| it.is_frozen).then_some(()));
+    rig.withholds = Some(|from, to, _| (from, to) == (1, 2));
+    rig.run(rig.config.merge_timeout.as_millis() + 200);
+    assert!(rig.running[&2].store.replicas().all(|it| !it.is_frozen));
+}
+
 /// A rig in which store 1 has found damage in region 9, which no change of members can repair.
 fn with_lasting_damage(before: impl Fn(&mut Rig)) -> Rig {
     let mut rig = damaged_at(&[5]);
