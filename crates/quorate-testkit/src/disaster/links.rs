@@ -10,6 +10,7 @@ use crate::{Test, draft::SECOND, failure::Breach};
 impl<T: Test> Disaster<'_, '_, T> {
     pub(super) fn break_links(&mut self) -> Result<(), Breach> {
         self.restart_without_leader()?;
+        self.release_without_leader()?;
         self.recover_in_partition()
     }
 
@@ -48,11 +49,33 @@ impl<T: Test> Disaster<'_, '_, T> {
         Ok(())
     }
 
+    /// A member sees the hold of a recovery, and loses its link to the leader of group 0 before the
+    /// call is cancelled. Its group must go on.
+    fn release_without_leader(&mut self) -> Result<(), Breach> {
+        let leader = self.insist("find the leader", |this| Ok(this.first_leader()))?;
+        let holder = self.one_of(&(&self.all() - &[leader].into()));
+        self.insist("move the group", |this| this.shift(&[holder].into(), BRIEFLY))?;
+        let backup = self.insist("take a backup", |this| this.back_up(holder, false))?;
+        self.insist("write", Self::write)?;
+        self.insist("reach group 0", |this| this.catch_up(holder))?;
+        self.bring(&backup, leader)?;
+        // Its copy keeps the call from the switch.
+        let end = self.world.now + 2 * BRIEFLY;
+        self.world.members.get_mut(holder).into_iter().for_each(|member| member.busy_until = end);
+        self.restore(leader, Recovery::RollBack, FILE.into(), BRIEFLY)?;
+        self.break_link(leader, holder);
+        self.expect(holder, self.acknowledged)?;
+        self.mend_links();
+        Ok(())
+    }
+
     /// A member loses its links to the group's other voters, and the operator takes them for lost.
     /// Whatever the call says, every acknowledged command stays, and so do the group's members.
     fn recover_in_partition(&mut self) -> Result<(), Breach> {
-        let first = self.one_of(&self.all());
-        let three: BTreeSet<_> = (first..first + 3).map(|it| it % self.all().len()).collect();
+        let leader = self.insist("find the leader", |this| Ok(this.first_leader()))?;
+        // In a larger cluster, all three keep their links to the leader of group 0.
+        let three: BTreeSet<_> = (1..=3).map(|place| (leader + place) % self.all().len()).collect();
+        let first = self.one_of(&three);
         self.insist("move the group", |this| this.shift(&three, BRIEFLY))?;
         self.insist("write", Self::write)?;
         self.expect(first, self.acknowledged)?;

@@ -13,7 +13,15 @@ use crate::{
 impl<T: Test> Disaster<'_, '_, T> {
     /// Its replacement has no log of that state, so no rollback may touch it.
     pub(super) fn lose_log(&mut self) -> Result<(), Breach> {
-        let victim = self.one_of(&self.all());
+        // The only voter of another group cannot be replaced.
+        let mut victims = self.all();
+        for (group, members) in &self.world.operator.placement.groups {
+            victims.retain(|it| *group == self.group || *members != [*it].into());
+        }
+        if victims.is_empty() {
+            return Ok(());
+        }
+        let victim = self.one_of(&victims);
         let other = self.one_of(&(&self.all() - &[victim].into()));
         self.insist("move the group", |this| this.shift(&[victim, other].into(), BRIEFLY))?;
         self.insist("write", Self::write)?;

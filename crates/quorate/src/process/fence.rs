@@ -154,11 +154,10 @@ impl Process {
     fn fence_groups(&self, evidence: &Evidence, now: Mono) -> bool {
         let Some(confirmed_at) = evidence.confirmed_at else { return true };
         let relayed = evidence.relayed.as_ref().map(|(_, records)| Arc::clone(records));
-        // The end of a hold would not arrive through the log.
-        let is_detached = relayed.is_some() || self.first.replica.status.leader().is_none();
         let records = relayed.or_else(|| self.records()).unwrap_or_default();
         let mut fenced: BTreeSet<_> = records.holds.keys().copied().map(GroupId).collect();
-        let mut needs_read = is_detached && !fenced.is_empty();
+        // With a broken link, in either direction, the end of a hold does not arrive in the log.
+        let mut needs_read = !fenced.is_empty() && now.since(confirmed_at) >= self.doubt_ns() / 2;
         for group in self.groups().iter().skip(1) {
             let id = group.replica.group;
             let has_ended = self.is_superseded(&records, group)
