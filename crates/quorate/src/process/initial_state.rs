@@ -238,7 +238,7 @@ impl Process {
         }
         match (state.beginning, phase) {
             (Beginning::Initial(Some(own)), _) => Some(compare(own, other, is_founder)),
-            // The log of a state on disk can be cut without a snapshot, and the transfer is repeated.
+            // A state on disk needs no snapshot for the cut, and a failed transfer is repeated.
             (Beginning::Initial(None), _)
                 if !is_founder && group.is_on_disk.get() == Some(&true) =>
             {

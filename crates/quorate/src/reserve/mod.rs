@@ -173,8 +173,8 @@ impl Reserve {
         has_room
     }
 
-    /// The limit of a file at `path`. `replaced_bytes` is the size of the snapshot that it replaces,
-    /// if it is a group's next one.
+    /// The limit of a file at `path`. `replaced_bytes` is the size of the snapshot that it
+    /// replaces, if it is a group's next one.
     pub(crate) fn limit(self: &Arc<Self>, path: &Path, replaced_bytes: Option<u64>) -> FileLimit {
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
         FileLimit {
