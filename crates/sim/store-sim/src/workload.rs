@@ -36,8 +36,8 @@ pub trait StoreWorkload {
     /// data.
     fn begin_probes(&mut self, grows: bool);
 
-    /// Sends the requests of that round that are due. Called until it returns `None`, instead of the
-    /// number of missing answers and a description of the first.
+    /// Sends the requests of that round that are due. Called until it returns `None`, instead of
+    /// the number of missing answers and a description of the first.
     fn probe(&mut self, cluster: &mut StoreCluster) -> Option<(usize, String)>;
 
     /// Sends the final requests to a settled cluster. Called until it returns true: all are served.

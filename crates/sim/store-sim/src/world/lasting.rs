@@ -59,7 +59,9 @@ impl World<'_> {
             self.demand_answers(true)?;
         }
         self.spared_from = u64::MAX;
-        if self.cluster.hosts.values().any(|host| host.illness == Some(Illness::FullDisk)) {
+        // A region with one full and one hung replica of three has no healthy quorum.
+        let mut illnesses = self.cluster.hosts.values().filter_map(|host| host.illness).peekable();
+        if illnesses.peek().is_some() && illnesses.all(|it| it == Illness::FullDisk) {
             self.fill_more_disks()?;
         }
         self.is_lasting = false;

@@ -24,8 +24,8 @@ use quorate_assembly::{Volumes, volumes::sync_parent};
 
 const CLAIM_FILE: &str = "claim";
 const CLAIM_HEAD: &str = "quorate store 1";
-/// The prefix of an empty file whose name ends with the number of the last start or step. A name needs
-/// neither a checksum nor a free block.
+/// The prefix of an empty file whose name ends with the number of the last start or step. A name
+/// needs neither a checksum nor a free block.
 const START_PREFIX: &str = "start-";
 /// The directories of the store's log and engine.
 const PARTS: [&str; 2] = ["wal", "engine"];

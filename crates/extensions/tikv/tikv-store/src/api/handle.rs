@@ -125,8 +125,8 @@ impl StoreHandle {
     }
 
     /// Gives the store the room on its disk, once. The caller keeps that measured. A full store
-    /// hands its regions over, takes no new replica, and promptly reclaims the space of deleted rows
-    /// and of its log.
+    /// hands its regions over, takes no new replica, and promptly reclaims the space of deleted
+    /// rows and of its log.
     pub fn follow_disk(&self, room: Arc<DiskRoom>) {
         self.inbox.disk.get_or_init(|| room);
     }

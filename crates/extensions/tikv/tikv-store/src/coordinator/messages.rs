@@ -148,8 +148,8 @@ impl RegionStore {
         }
     }
 
-    /// Returns the group of a message that is withheld from a full store. Fails if the message shows
-    /// that this store has lost entries.
+    /// Returns the group of a message that is withheld from a full store. Fails if the message
+    /// shows that this store has lost entries.
     pub(super) fn screen(
         &mut self,
         to: NodeId,

@@ -1,9 +1,10 @@
 //! Deposes the leaders of a store whose links are congested.
 //!
-//! Behind a thin link, the heartbeats of many regions queue for seconds. They still arrive steadily,
-//! so Raft keeps the leaders, and every request waits for the queue. So the stores ping each other.
-//! A follower ignores a leader whose store is late with its pongs, if the voters that are prompt are
-//! a quorum. They then elect one of their own. If all links are slow, no leader is ignored.
+//! Behind a thin link, the heartbeats of many regions queue for seconds. They still arrive
+//! steadily, so Raft keeps the leaders, and every request waits for the queue. So the stores ping
+//! each other. A follower ignores a leader whose store is late with its pongs, if the voters that
+//! are prompt are a quorum. They then elect one of their own. If all links are slow, no leader is
+//! ignored.
 
 use std::collections::BTreeMap;
 

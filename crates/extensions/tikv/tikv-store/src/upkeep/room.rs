@@ -92,10 +92,13 @@ impl RegionStore {
         self.inbox.feature_level() >= DISK_NOTICE_FEATURE_LEVEL
             && !self.config.has(StoreBug::OneFullDiskStopsRegion)
             && known.is_none_or(|it| it.stalled_sweeps < STALLED_SWEEPS)
-            && self
-                .node
-                .view(region.group())
-                .is_some_and(|view| is_quorum(&view, |voter| self.has_room(voter)))
+            && self.node.view(region.group()).zip(self.replicas.get(region)).is_some_and(
+                |(view, own)| {
+                    // A damaged replica is replaced only once the others are current.
+                    let is_sound = |voter: NodeId| !self.is_known_damaged(own, voter.into());
+                    is_quorum(&view, |voter| self.has_room(voter) && is_sound(voter))
+                },
+            )
     }
 
     /// Whether `region` leaves its replica on `store`, which is another one, behind.

@@ -11,7 +11,10 @@ use quorate_engine::Table;
 use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::{RegionError, RegionOrder, describe_packet};
 
-use crate::rig::{Rig, put_command, route};
+use crate::{
+    damage::{damaged_at, unreadable},
+    rig::{Rig, put_command, route},
+};
 
 const REGION: u64 = 2;
 const RESERVE: u64 = 100;
@@ -29,11 +32,14 @@ impl Disks {
     }
 
     fn of(stores: u32) -> Self {
-        let mut rig = Rig::new(stores, &[]).started(stores);
+        Self::around(Rig::new(stores, &[]).started(stores))
+    }
+
+    fn around(mut rig: Rig) -> Self {
         rig.order(REGION, RegionOrder::TransferLeader(StoreId(1))).unwrap();
         rig.run(500);
         let rooms: BTreeMap<_, Arc<DiskRoom>> =
-            (1..=stores).map(|id| (id, Arc::default())).collect();
+            rig.running.keys().map(|id| (*id, Arc::default())).collect();
         for (id, room) in &rooms {
             rig.handle(*id).follow_disk(Arc::clone(room));
         }
@@ -168,6 +174,20 @@ fn full_replica_is_needed_while_another_is_down() {
     disks.rig.stop(2);
     assert_eq!(disks.grow("a"), full(&[3]));
     disks.write("release", None).unwrap();
+}
+
+#[test]
+fn full_replica_is_needed_until_a_damaged_one_is_repaired() {
+    let mut disks = Disks::around(damaged_at(&[5]));
+    disks.rig.order(REGION, RegionOrder::TransferLeader(StoreId(2))).unwrap();
+    disks.run(200);
+    disks.set_free(3, 90);
+    disks.grow("a").unwrap();
+    assert!(!disks.has(3, "a"));
+    assert_eq!(unreadable(&disks.rig, 1), [5]);
+    disks.run(3_000);
+    assert!(unreadable(&disks.rig, 1).is_empty() && disks.has(3, "a"));
+    disks.grow("b").unwrap();
 }
 
 #[test]

@@ -3,9 +3,11 @@
 //!
 //! It begins once the cluster has recovered from the safety phase. The clients of the healthy
 //! members must be served throughout. All clients keep calling the ill members too, so the history
-//! checks cover their answers. Then the illnesses end, and each member must catch up or be replaced.
+//! checks cover their answers. Then the illnesses end, and each member must catch up or be
+//! replaced.
 //!
-//! In these runs the members also run the assembly's tasks, which watch the disk and scrub the state.
+//! In these runs the members also run the assembly's tasks, which watch the disk and scrub the
+//! state.
 //!
 //! | File | What |
 //! |---|---|

@@ -1,8 +1,9 @@
 //! Puts a member's volume back to a copy.
 //!
-//! Only copies that every peer can know of are drawn (`docs/formats/generations.md`): the member has
-//! restarted since the copy, or has written for more than four seconds. A copy of a member that was
-//! alone cannot know that it has peers, so clients reach it only once those have had time to call.
+//! Only copies that every peer can know of are drawn (`docs/formats/generations.md`): the member
+//! has restarted since the copy, or has written for more than four seconds. A copy of a member that
+//! was alone cannot know that it has peers, so clients reach it only once those have had time to
+//! call.
 
 use quorate_vfs::{CrashStyle, MemoryVfs};
 

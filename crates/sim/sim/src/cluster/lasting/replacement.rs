@@ -102,7 +102,8 @@ impl World {
         Ok(())
     }
 
-    /// The rosters of the members that can be reached. With `damaged`, they are asked to replace it.
+    /// The rosters of the members that can be reached. With `damaged`, they are asked to replace
+    /// it.
     fn ask_peers(
         &mut self,
         member: usize,
