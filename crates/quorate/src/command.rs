@@ -56,7 +56,7 @@ pub(crate) enum Command<'a> {
     /// Every member hashes its state.
     Hash,
     /// Changes the records, after replacing them with these if they belong to another cluster.
-    Change(Records, Change),
+    Change(Box<Records>, Change),
     /// Raises the group's version to this one, unless it is higher.
     Raise(u32),
 }
@@ -124,7 +124,7 @@ impl<'a> Command<'a> {
                 3 => Self::CloseSession(from.u64()?),
                 4 => Self::Tick,
                 5 => Self::Hash,
-                6 => Self::Change(Records::decode(from)?, Change::decode(from)?),
+                6 => Self::Change(Records::decode(from)?.into(), Change::decode(from)?),
                 7 => Self::Ticks { count: from.u64()?, after: from.u64()? },
                 8 => Self::Raise(from.version()?),
                 _ => return None,
@@ -148,15 +148,15 @@ mod tests {
     #[test]
     fn only_whole_commands_have_a_version() {
         let version_of = |entry: &[u8]| (port().version_of)(&Bytes::copy_from_slice(entry));
-        let entry = Command::Change(Records::default(), Change::Promote(3)).encode();
+        let entry = Command::Change(Box::default(), Change::Promote(3)).encode();
         assert_eq!(version_of(&entry), Some(VERSION));
         for length in MARK.len()..entry.len() {
             assert_eq!(version_of(&entry[..length]), None, "{length}");
         }
-        let demotion = Command::Change(Records::default(), Change::Demote(3)).encode();
+        let demotion = Command::Change(Box::default(), Change::Demote(3)).encode();
         assert_eq!(version_of(&demotion), Some(PLACING_VERSION));
         let fact = Change::Group(7, crate::replicated::GroupChange::Settle(2));
-        let fact = Command::Change(Records::default(), fact).encode();
+        let fact = Command::Change(Box::default(), fact).encode();
         assert_eq!(version_of(&fact), Some(EPOCHS_VERSION));
         assert_eq!(version_of(&Command::Raise(1).encode()), Some(DEPLOYS_VERSION));
         assert_eq!(version_of(&[&MARK[..], &[9, 9]].concat()), Some(9));

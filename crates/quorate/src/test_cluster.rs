@@ -173,7 +173,8 @@ impl TestCluster {
     /// Creates a group on all members.
     pub(crate) fn create(&mut self, group: u64) {
         let first = self.member(1);
-        self.run(first.create_group(group, &Vec::from_iter(1..=self.founders))).unwrap();
+        let founders: Vec<_> = (1..=self.founders).collect();
+        self.run(first.create_group(group, &founders)).unwrap();
         self.run(first.group_moved(group)).unwrap();
     }
 

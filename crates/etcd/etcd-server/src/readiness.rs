@@ -14,8 +14,8 @@
 //! in a long transfer and refuses at once, so that clients try another member. So does one whose
 //! disk has no room for its snapshot.
 //!
-//! A member that [pauses](crate::room) is not ready, and afterwards catches up in the same way. If it
-//! has served before, it still answers from its own state, as a member without a leader does.
+//! A member that [pauses](crate::room) is not ready, and afterwards catches up in the same way. If
+//! it has served before, it still answers from its own state, as a member without a leader does.
 //!
 //! Source: etcd serves clients once its own publish request is applied (`server/embed/serve.go`,
 //! `server/etcdserver/server.go`).

@@ -15,7 +15,8 @@ pub(crate) enum Form {
     /// Structs are arrays, as earlier releases write them.
     Positional,
     /// As `Named`, and types such as `IpAddr` have their text form. Serde expects that form inside
-    /// of flattened fields, and of internally tagged and untagged enums. Earlier releases refuse it.
+    /// of flattened fields, and of internally tagged and untagged enums. Earlier releases refuse
+    /// it.
     Readable,
 }
 

@@ -264,10 +264,10 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Removes the group `id` from the cluster for good. First the group stops serving, and the
-    /// members that run [set a copy of their replica aside](crate::Config::keep_set_aside). The call
-    /// returns when the log is deleted here. The other members do the same when they learn of it,
-    /// and their calls then return [`Error::GroupRemoved`]. The group needs no majority for that.
-    /// The id cannot be used again. The call is safe to repeat and to cancel.
+    /// members that run [set a copy of their replica aside](crate::Config::keep_set_aside). The
+    /// call returns when the log is deleted here. The other members do the same when they learn of
+    /// it, and their calls then return [`Error::GroupRemoved`]. The group needs no majority for
+    /// that. The id cannot be used again. The call is safe to repeat and to cancel.
     ///
     /// The cluster records how far each copy reaches, so [`Recovery::Create`](crate::Recovery)
     /// refuses one that may lack acknowledged commands.

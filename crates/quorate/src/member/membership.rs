@@ -208,7 +208,7 @@ impl<M: StateMachine> Member<M> {
         let process = self.process();
         let began = process.host.clock.now();
         process.first.barrier().await?;
-        let command = Command::Change(process.seed(), change()?);
+        let command = Command::Change(process.seed().into(), change()?);
         loop {
             match process.first.control(&command).await {
                 Err(Error::OlderRelease) => {

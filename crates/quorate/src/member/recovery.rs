@@ -215,7 +215,7 @@ impl<M: StateMachine> Member<M> {
             match self.change(|| Ok(Change::Poll(id, switch))).await {
                 // A member has returned during the trial.
                 Err(error) if error == OBJECTED => {
-                    newest = self.hear_members(id, how, &backup, call).await?
+                    newest = self.hear_members(id, how, &backup, call).await?;
                 }
                 outcome => return Ok(outcome?),
             }

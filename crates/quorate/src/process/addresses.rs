@@ -137,7 +137,7 @@ impl Process {
         if let Some(record) = records.members.iter().find(has_moved)
             && self.first.replica.status.leader().is_some()
         {
-            let change = Command::Change(self.seed(), Change::Move(record.id, address));
+            let change = Command::Change(self.seed().into(), Change::Move(record.id, address));
             self.first.propose(&change, Scope::Anywhere, None);
         }
     }

@@ -128,7 +128,11 @@ impl Process {
         }
         proposed.insert(key, (step.clone(), self.host.clock.now()));
         drop(proposed);
-        self.first.propose(&Command::Change(self.seed(), Change::Poll(id, step)), scope, None);
+        self.first.propose(
+            &Command::Change(self.seed().into(), Change::Poll(id, step)),
+            scope,
+            None,
+        );
     }
 }
 

@@ -227,7 +227,8 @@ fn record(process: Arc<Process>, group: Arc<Group>, (term, from): (Term, Members
                 && group.replica.members() == from
         });
         let Some(seen) = seen else { return take(group, from, None) };
-        let change = Command::Change(process.seed(), fact.change(group.replica.group.0, &seen));
+        let change =
+            Command::Change(process.seed().into(), fact.change(group.replica.group.0, &seen));
         let done = move |outcome: Result<Result<u64, _>, _>| {
             if !matches!(outcome, Ok(Ok(_))) {
                 return take(group, from, None);

@@ -142,7 +142,7 @@ impl Process {
             let seed = this.seed();
             if let Some(group) = seed.groups.keys().next().filter(|_| read.is_ok()) {
                 let nothing = Change::AddGroup(*group, BTreeSet::new());
-                this.first.propose(&Command::Change(seed, nothing), Scope::Anywhere, None);
+                this.first.propose(&Command::Change(seed.into(), nothing), Scope::Anywhere, None);
             }
         };
         self.first.replica.read(Waiter::Call(Box::new(replayed)));

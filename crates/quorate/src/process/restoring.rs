@@ -239,7 +239,11 @@ impl Process {
         drop(restores);
         for (id, hold) in orphans {
             let release = Change::Restore(id, RestoreChange::Release { call: hold.call });
-            self.first.propose(&Command::Change(self.seed(), release), Scope::Anywhere, None);
+            self.first.propose(
+                &Command::Change(self.seed().into(), release),
+                Scope::Anywhere,
+                None,
+            );
         }
     }
 

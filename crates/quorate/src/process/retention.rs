@@ -45,8 +45,8 @@ impl Retention {
         self.groups.insert(group, (now, 0));
     }
 
-    pub(super) fn contains_key(&self, group: &GroupId) -> bool {
-        self.groups.contains_key(group)
+    pub(super) fn has(&self, group: GroupId) -> bool {
+        self.groups.contains_key(&group)
     }
 
     /// The ages above zero, in whole steps.
@@ -164,7 +164,7 @@ impl Process {
             self.in_job("delete-group", move |this| {
                 let deleted = catch(|| {
                     let _alone = this.deleting.lock();
-                    let is_renewed = this.set_aside.lock().contains_key(&id);
+                    let is_renewed = this.set_aside.lock().has(id);
                     if is_renewed || this.relies_on_copy(&this.records_or_seed(), id) {
                         this.set_aside.lock().insert(id, now);
                         return Ok(());

@@ -77,7 +77,7 @@ impl Process {
             let address = old.address.clone();
             tracing::warn!(member = old.id, "a member with damaged files asks to be replaced");
             let change = Change::Replace { old: member, new, address };
-            self.first.propose(&Command::Change(self.seed(), change), Scope::Anywhere, None);
+            self.first.propose(&Command::Change(self.seed().into(), change), Scope::Anywhere, None);
         }
         let nodes = known.iter().map(|record| record.node);
         let started = nodes.filter(|node| self.host.knows_any_directory(*node)).collect();

@@ -151,7 +151,7 @@ impl StoredCopy {
             let (index, command, decoded) = command?;
             match decoded {
                 // A replica refuses the same changes, and tells only the proposer.
-                Command::Change(seed, change) => _ = records.apply(seed, change),
+                Command::Change(seed, change) => _ = records.apply(*seed, change),
                 // It only reads the state, and release 0.4.0 refuses a tail that has it.
                 Command::Hash => {}
                 Command::Plain(_)
@@ -246,7 +246,7 @@ mod tests {
         let session = random.between(1, 3);
         let group = random.below(8);
         let members = [random.between(1, 2)].into();
-        let change = |change| Command::Change(process.seed(), change);
+        let change = |change| Command::Change(process.seed().into(), change);
         match random.below(17) {
             0 => Command::Plain(b"plain"),
             1..=5 => {

@@ -213,7 +213,9 @@ fn full_cluster_refuses_commands_everywhere() {
 fn snapshots_of_several_leaders_share_the_room() {
     let mut cluster = TestCluster::new(3);
     let groups = [7, 8, 9];
-    groups.iter().for_each(|group| cluster.create(*group));
+    for group in &groups {
+        cluster.create(*group);
+    }
     cluster.crash(3);
     cluster.pass(Duration::from_secs(5));
     for group in groups {

@@ -32,8 +32,8 @@ pub const FEATURE_LEVEL_PROMISES: u8 = 6;
 /// records of deleted users and of leases' owners count only from this level on.
 pub const FEATURE_LEVEL_TENANTS: u8 = 7;
 
-/// The first level that release 0.5.0 does not support. Earlier releases put the key for tokens into
-/// the feed, so the rise to this level discards that key, and the next login makes a new one.
+/// The first level that release 0.5.0 does not support. Earlier releases put the key for tokens
+/// into the feed, so the rise to this level discards that key, and the next login makes a new one.
 pub const FEATURE_LEVEL_TOKEN_KEY: u8 = 8;
 
 /// The level of a state.

@@ -202,9 +202,9 @@ impl Store {
     /// [`Durability::Relaxed`], the log must keep the run until a later durable commit.
     ///
     /// # Errors
-    /// Any is fatal, unless the store is [rewound](Store::rewind) after damage. [`Error::Gap`] when an entry does not
-    /// follow the applied one, [`Error::CommandVersion`] and [`Error::CommandMalformed`] for an
-    /// entry that can't be read, [`Error::SiteRulesMissing`].
+    /// Any is fatal, unless the store is [rewound](Store::rewind) after damage. [`Error::Gap`] when
+    /// an entry does not follow the applied one, [`Error::CommandVersion`] and
+    /// [`Error::CommandMalformed`] for an entry that can't be read, [`Error::SiteRulesMissing`].
     pub fn apply(
         &mut self,
         run: &[Committed<'_>],

@@ -1,4 +1,5 @@
-//! Damaged ranges that are replaced by the rows of a store at another entry, and with another purge.
+//! Damaged ranges that are replaced by the rows of a store at another entry, and with another
+//! purge.
 
 use std::{ops::ControlFlow, path::PathBuf, sync::Arc};
 

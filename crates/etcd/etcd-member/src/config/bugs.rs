@@ -57,7 +57,8 @@ pub enum Bug {
     ViewsKept,
     /// A read lease counts from the acknowledgement of an entry: the core's own switch 63.
     LeaseFromAcknowledgement,
-    /// One member's full disk raises the alarm of the whole cluster, and only that member clears it.
+    /// One member's full disk raises the alarm of the whole cluster, and only that member clears
+    /// it.
     OneDiskStopsAll,
     /// The leader makes a member change without checking its caller.
     ForwardedCallerTrusted,

@@ -75,7 +75,8 @@ impl Handle {
         self.0.readiness.announce(Waiter::Call(Box::new(|_| announce())));
     }
 
-    /// Whether clients are served: this member has caught up since its start, and since its last pause.
+    /// Whether clients are served: this member has caught up since its start, and since its last
+    /// pause.
     pub fn serves(&self) -> bool {
         self.0.readiness.serves()
     }

@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use super::Handle;
 
 impl Handle {
-    /// Acts on a new measurement of the disk. With `owes_disarm`, an earlier release has raised this
-    /// member's alarm for its disk, and the member does not pause before that is cleared.
+    /// Acts on a new measurement of the disk. With `owes_disarm`, an earlier release has raised
+    /// this member's alarm for its disk, and the member does not pause before that is cleared.
     pub fn disk_measured(&self, owes_disarm: bool) {
         self.0.room.lock().owes_disarm = owes_disarm;
         if self.0.config.disk.keys.level().is_full() || self.0.readiness.is_closed() {

@@ -30,7 +30,8 @@ impl RoomReport {
         out.freeze()
     }
 
-    /// `None` for another question. Further bytes are ignored, so that a later release can add some.
+    /// `None` for another question. Further bytes are ignored, so that a later release can add
+    /// some.
     pub(crate) fn decode(question: &[u8]) -> Option<Self> {
         let (&[TAG, headroom, without_you, is_full, is_paused, leads], mut rest) =
             question.split_first_chunk()?

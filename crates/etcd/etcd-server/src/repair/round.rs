@@ -129,7 +129,8 @@ impl Round {
                 }
                 Ok(Patched::Outdated) => self.learned.may_change = true,
                 Ok(Patched::Refused(why)) => warn_of_refusal(source, why),
-                // The check of the page has found damage in the index, which the next round repairs.
+                // The check of the page has found damage in the index, which the next round
+                // repairs.
                 Err(error) if error.is_damage() => self.learned.may_change = true,
                 Err(error) => return Err(error),
             }

@@ -67,8 +67,9 @@ impl DamageWatch {
         }
     }
 
-    /// A stalled leader can serve neither its clients nor a snapshot, so it tries each peer in turn.
-    /// One with other lasting damage tries with growing pauses, since the others may have some too.
+    /// A stalled leader can serve neither its clients nor a snapshot, so it tries each peer in
+    /// turn. One with other lasting damage tries with growing pauses, since the others may have
+    /// some too.
     fn hand_over(&mut self, shared: &Arc<Shared>) {
         let now = shared.host.clock.now();
         let is_lasting =

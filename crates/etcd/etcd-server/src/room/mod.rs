@@ -1,7 +1,7 @@
 //! Full disks: a majority decides whether the cluster has room.
 //!
-//! While any disk is full, the members exchange reports. A full member that the quorum does not need
-//! pauses; one that is needed goes on from its reserve, and the leader then raises the alarm
+//! While any disk is full, the members exchange reports. A full member that the quorum does not
+//! need pauses; one that is needed goes on from its reserve, and the leader then raises the alarm
 //! NOSPACE. [`PauseFacts`] has the rule, and `docs/decisions/0063-a-reserve-on-every-disk.md` the
 //! reasons.
 //!

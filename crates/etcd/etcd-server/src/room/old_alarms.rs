@@ -1,8 +1,8 @@
 //! The NOSPACE alarm that a member of release 0.2.0 to 0.5.0 raises for its full disk.
 //!
-//! It has the member's id, like an operator's alarm and the quota's, and only that member clears it.
-//! So when such an alarm appears, the others ask the member for its findings. If they show a full
-//! disk and a state well within its quota, the alarm is cleared once the member is silent or
+//! It has the member's id, like an operator's alarm and the quota's, and only that member clears
+//! it. So when such an alarm appears, the others ask the member for its findings. If they show a
+//! full disk and a state well within its quota, the alarm is cleared once the member is silent or
 //! removed. Any other alarm stays, also one that was raised before this member started.
 
 use std::{

@@ -1,5 +1,5 @@
-//! The replacement of a running member: a rebuild that the leader's recovery has ordered, or the end
-//! of an old copy.
+//! The replacement of a running member: a rebuild that the leader's recovery has ordered, or the
+//! end of an old copy.
 //!
 //! The member stops, and re-executes its command line under the same process id. The new process
 //! finds the note of a damaged member or the evidence of an old copy, and requests a replacement.

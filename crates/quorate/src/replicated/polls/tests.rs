@@ -18,9 +18,9 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
 
 /// Applies a step as the log carries it.
 fn step(records: &mut Records, change: PollChange) -> Result<(), Error> {
-    let bytes = Command::Change(Records::default(), Change::Poll(7, change)).encode();
+    let bytes = Command::Change(Box::default(), Change::Poll(7, change)).encode();
     let Some(Command::Change(seed, change)) = Command::decode(&bytes) else { panic!() };
-    records.apply(seed, change)
+    records.apply(*seed, change)
 }
 
 /// Four members. Group 7 is on the last three, and member 1 has opened a poll.

@@ -163,7 +163,9 @@ impl Setup {
     /// Deposits 1 at a time into an account of its own, and repeats some requests at another
     /// member.
     fn deposit_until(&self, account: &str, is_over: &AtomicBool, total: &AtomicU64) {
-        let Reply::Opened(mut id) = self.ask(&[1, 2, 3], &Request::Open) else { panic!() };
+        let Reply::Opened(mut id) = self.ask(&[1, 2, 3], &Request::Open) else {
+            unreachable!("a session is opened")
+        };
         let mut members = [1, 2, 3];
         for balance in (1..).take_while(|_| !is_over.load(SeqCst)) {
             for _ in 0..=u64::from(balance % 2 == 0) {

@@ -155,7 +155,8 @@ impl<M: StateMachine> ApplyLoop<M> {
         has_work || !self.is_drained()
     }
 
-    /// Whether all taken inputs are applied, as far as they can be. Their results may still be unpublished.
+    /// Whether all taken inputs are applied, as far as they can be. Their results may still be
+    /// unpublished.
     fn is_drained(&self) -> bool {
         !self.has_entries() && self.inputs.is_empty()
     }

@@ -55,7 +55,8 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     /// Lets the node hand over more entries. That releases reads, so the snapshot must be visible.
-    /// The published applied index does not tell the node: it stands still until the skip has ended.
+    /// The published applied index does not tell the node: it stands still until the skip has
+    /// ended.
     pub(super) fn report_skipped(&mut self) {
         if let Some(index) = self.skipped.take() {
             let event = NodeEvent::Applied { group: self.replica.group, index };

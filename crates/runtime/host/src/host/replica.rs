@@ -223,8 +223,8 @@ impl Replica {
     /// Takes the replica out of its group's work, because its disk is full: it neither votes, leads
     /// nor takes entries. Each call fails the proposals and reads that wait.
     ///
-    /// The caller should drop the group's messages meanwhile. A leader resends entries and snapshots
-    /// to a follower that answers its heartbeats.
+    /// The caller should drop the group's messages meanwhile. A leader resends entries and
+    /// snapshots to a follower that answers its heartbeats.
     pub fn pause(&self) {
         self.is_paused.store(true, Relaxed);
         self.host.raft.put(RaftInput::Pause(self.group));
