@@ -15,6 +15,8 @@ use crate::{Breach, StoreCheck, StoreCluster, plan::MS};
 const ANSWER_NS_MAX: u64 = 3_000 * MS;
 /// With a lower limit of requests, that time counts from the last key that was served.
 const REQUESTS_AT_ONCE_MIN: usize = 64;
+/// With a lower limit, a healthy store can lose so many packets that a region needs a full one.
+const LOSSLESS_BACKLOG_BYTES: usize = 1 << 20;
 /// The pause between two rounds of such requests.
 const ROUND_GAP_NS: u64 = 300 * MS;
 /// The interval at which a client that has no answer looks for the leader again.
@@ -164,6 +166,7 @@ impl World<'_> {
     ) -> Result<(), Breach> {
         let illness = |store| self.cluster.hosts.get(&store).and_then(|host| host.illness);
         if self.cluster.now < self.spared_from
+            || self.plan.config.packet_backlog_bytes_max < LOSSLESS_BACKLOG_BYTES
             || illness(from).is_some()
             || illness(to) != Some(Illness::FullDisk)
         {
