@@ -97,6 +97,13 @@ fn only_a_rollback_replaces_a_leader_or_later_entries() {
 }
 
 #[test]
+fn replica_whose_term_is_hidden_is_compared_by_its_index() {
+    let last = EntryId { term: Term(0), index: Index(5) };
+    let is_ahead = [4, 5, 6].map(|index| Standing { leads: false, last }.is_ahead_of(entry(index)));
+    assert_eq!(is_ahead, [true, false, false]);
+}
+
+#[test]
 fn answers_end_with_their_hold() {
     let release = |call| Change::Restore(7, RestoreChange::Release { call });
     let other = Change::Restore(7, RestoreChange::Hold { node: NodeId(2), call: 1 });
@@ -132,6 +139,11 @@ fn switch_keeps_the_placement_and_adds_the_caller() {
         records.apply(Records::default(), Change::PlaceGroup(7, [1, 2, 3].into())).unwrap();
         assert_eq!(records.polls, Polls::default());
     }
+    let mut alone = polled(false);
+    alone.placements.get_mut(&7).unwrap().members = [1].into();
+    down(&mut alone, &[2, 3, 4]);
+    step(&mut alone, switch(None)).unwrap();
+    assert!(!alone.lineage(7).is_filling);
     let mut lost = polled(false);
     lost.groups.insert(7, nodes(&[0]));
     down(&mut lost, &[2, 3, 4]);
@@ -170,6 +182,8 @@ fn copy_of_a_removed_group_is_whole_if_it_is_the_newest_of_a_majority() {
     let removal = records.removal(7).unwrap();
     assert_eq!(removal.shortfall(0, entry(3)), Some(Shortfall::Shorter(NodeId(3), entry(5))));
     assert_eq!(removal.shortfall(0, entry(5)), None);
+    assert_eq!(removal.answer_of(NodeId(3)), Some(&saved(5)));
+    assert_eq!(removal.answer_of(NodeId(4)), None);
     assert!(removal.is_saved(entry(5)) && !removal.is_saved(entry(6)));
 
     // A voter that never created its replica has acknowledged nothing.
