@@ -47,7 +47,7 @@ pub fn snapshot_bytes(state: FrozenState) -> anyhow::Result<Vec<u8>> {
     Form::first_readable(Form::CURRENT, |form| {
         bytes.clear();
         typed.write(form, &mut bytes).map_err(|error| anyhow::anyhow!(error))?;
-        Ok(typed.read_back(&mut &*bytes)?)
+        Ok(typed.read_back(form, &mut &*bytes)?)
     })?;
     Ok(bytes)
 }

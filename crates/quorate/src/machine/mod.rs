@@ -29,7 +29,7 @@ pub(crate) use self::{
     codec::{Encoded, decode_command, encode_command},
     driven::unstreamed,
     snapshot::{Provided, TooDeep, discard},
-    typed_state::{Form, TypedState, Unreadable},
+    typed_state::{ContentHashes, Form, TypedState, Unreadable},
 };
 
 pub(crate) const DEFAULT_BATCH_COMMANDS: usize = 256;

@@ -43,15 +43,23 @@ impl Form {
     }
 }
 
+/// Hashes of a state, which do not depend on the order of its maps and sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ContentHashes {
+    pub(crate) whole: u64,
+    /// Of the lists, sets and maps alone.
+    pub(crate) collections: u64,
+}
+
 /// A clone of a state, which can be written more than once.
 pub(crate) trait TypedState: Send {
     fn write(&self, form: Form, to: &mut dyn Write) -> Result<(), BoxError>;
 
     /// A hash of the state that ignores the order of maps and sets.
-    fn content_hash(&self) -> Option<u64>;
+    fn content_hashes(&self) -> Option<ContentHashes>;
 
     /// Decodes `from` as a restore would, and compares the result with this state.
-    fn read_back(&self, from: &mut dyn Read) -> Result<(), Unreadable>;
+    fn read_back(&self, form: Form, from: &mut dyn Read) -> Result<(), Unreadable>;
 }
 
 /// The error of a state that a snapshot would not bring back.

@@ -69,7 +69,7 @@ struct Led {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Replay,
-    /// The states may be equal, or come from different releases of the program.
+    /// The states may be equal, differ by a start time, or come from different releases.
     ReplayInDoubt,
     Snapshot,
     Differs,
@@ -79,10 +79,9 @@ enum Verdict {
 /// committed without it.
 fn compare(own: Fingerprint, other: Option<Fingerprint>, is_founder: bool) -> Verdict {
     match other {
-        Some(other) if other.bytes == own.bytes => Verdict::Replay,
+        Some(other) if other.whole == own.whole => Verdict::Replay,
         _ if !is_founder => Verdict::Snapshot,
-        Some(other) if other.content == own.content => Verdict::Replay,
-        Some(other) if other.program == own.program => Verdict::Differs,
+        Some(other) if other.has_other_data_than(own) => Verdict::Differs,
         Some(_) | None => Verdict::ReplayInDoubt,
     }
 }
@@ -161,6 +160,8 @@ impl Process {
         let has_failed = group.has_failed();
         let mut state = group.initial_state.lock();
         let own = match state.beginning {
+            // It still asks, so that the next leader counts it among those that differ.
+            Beginning::Initial(own) if state.is_refused => own,
             _ if state.is_refused => return false,
             _ if state.accepted == Some(term) => return true,
             Beginning::Later(_) => return true,
@@ -169,7 +170,7 @@ impl Process {
             Beginning::Awaited if has_failed && group.is_member() => None,
             Beginning::Awaited => return false,
         };
-        state.held = Some((term, leader, message));
+        state.held = (!state.is_refused).then_some((term, leader, message));
         drop(state);
         let body = Encoder::collect(|to| {
             to.u8(QUESTION).u64(id.0).u64(term.0).list(own, |to, it| it.encode(to))
@@ -199,7 +200,7 @@ impl Process {
                 tracing::warn!(
                     group = id,
                     member = self.number_of(sender),
-                    "a member's initial state cannot be compared: call `Member::compare_states`"
+                    "a member's initial state differs, or cannot be compared: call `Member::compare_states`"
                 );
                 true
             }
@@ -238,12 +239,6 @@ impl Process {
         }
         match (state.beginning, phase) {
             (Beginning::Initial(Some(own)), _) => Some(compare(own, other, is_founder)),
-            // A state on disk needs no snapshot for the cut, and a failed transfer is repeated.
-            (Beginning::Initial(None), _)
-                if !is_founder && group.is_on_disk.get() == Some(&true) =>
-            {
-                Some(Verdict::Snapshot)
-            }
             (Beginning::Initial(None), _) => Some(Verdict::ReplayInDoubt),
             // A state on disk can be sent once the log is replayed up to it.
             (Beginning::Later(index), ReplicaPhase::Open)
@@ -311,13 +306,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_founder_of_the_same_program_with_other_content_differs() {
-        let own = Fingerprint { bytes: 1, content: 1, program: 1 };
+    fn only_a_founder_of_the_same_program_with_other_data_differs() {
+        let own = Fingerprint { stream_bytes: 20, ..Fingerprint::default() };
+        let other = Fingerprint { whole: 2, ..own };
         for (other, of_founder, of_later_member) in [
             (Some(Fingerprint { program: 2, ..own }), Replay, Replay),
-            (Some(Fingerprint { bytes: 2, ..own }), Replay, Snapshot),
-            (Some(Fingerprint { bytes: 2, content: 2, ..own }), Differs, Snapshot),
-            (Some(Fingerprint { bytes: 2, content: 2, program: 2 }), ReplayInDoubt, Snapshot),
+            (Some(other), ReplayInDoubt, Snapshot),
+            (Some(Fingerprint { stream_bytes: 4, ..other }), ReplayInDoubt, Snapshot),
+            (Some(Fingerprint { stream_bytes: 37, ..other }), Differs, Snapshot),
+            (Some(Fingerprint { collections: 2, ..other }), Differs, Snapshot),
+            (Some(Fingerprint { collections: 2, program: 2, ..other }), ReplayInDoubt, Snapshot),
             (None, ReplayInDoubt, Snapshot),
         ] {
             let verdicts = [true, false].map(|is_founder| compare(own, other, is_founder));

@@ -1,5 +1,5 @@
 //! The state with which a state machine begins: its fingerprint, and the snapshot of index 0 that
-//! keeps the first group's across restarts.
+//! keeps it across restarts and in copies.
 
 use std::{
     hash::Hasher,
@@ -15,45 +15,57 @@ use crate::{
     StateMachine,
     codec::{Decoder, Encoder},
     fatal::catch,
-    machine::TypedState,
+    machine::ContentHashes,
     process::Beginning,
     snapshot::{Head, Pace, SnapshotFile, write_frozen},
 };
 
-/// The hashes by which members compare their initial states.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Two streams of the same data may differ by so many bytes, as by the digits of a time.
+const STREAM_SLACK_BYTES: u64 = 16;
+
+/// The facts by which members compare their initial states.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
-    /// Of the snapshot's bytes.
-    pub(crate) bytes: u64,
-    /// Of the data in any order of a `HashMap`, which differs between processes. Of a stream, only
-    /// the counts of its bytes' values are known to be the same.
-    pub(crate) content: u64,
-    /// Of the state machine's type, size and version. Another release of a program may write other
-    /// bytes for the same data.
+    /// The hash of a typed state in any order of its maps, or of a stream's bytes.
+    pub(crate) whole: u64,
+    /// The hash of a typed state's lists, sets and maps.
+    pub(crate) collections: u64,
+    /// The length of a stream.
+    pub(crate) stream_bytes: u64,
+    /// The hash of the state machine's type, size and version. Another release of a program may
+    /// write other bytes for the same data.
     pub(crate) program: u64,
 }
 
 impl Fingerprint {
+    /// Whether the states differ by more than a start time or a member's id would explain.
+    pub(crate) fn has_other_data_than(self, other: Self) -> bool {
+        self.program == other.program
+            && (self.collections != other.collections
+                || self.stream_bytes.abs_diff(other.stream_bytes) > STREAM_SLACK_BYTES)
+    }
+
     pub(crate) fn encode(self, to: &mut Encoder) -> &mut Encoder {
-        to.u64(self.bytes).u64(self.content).u64(self.program)
+        to.u64(self.whole).u64(self.collections).u64(self.stream_bytes).u64(self.program)
     }
 
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
-        Some(Self { bytes: from.u64()?, content: from.u64()?, program: from.u64()? })
+        Some(Self {
+            whole: from.u64()?,
+            collections: from.u64()?,
+            stream_bytes: from.u64()?,
+            program: from.u64()?,
+        })
     }
 }
 
-/// Hashes a stream, and counts each value of its bytes.
-struct Tally(SipHasher13, [u64; 256]);
+/// Hashes a stream, and counts its bytes.
+struct Tally(SipHasher13, u64);
 
 impl Write for Tally {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes);
-        for byte in bytes {
-            if let Some(count) = self.1.get_mut(usize::from(*byte)) {
-                *count += 1;
-            }
-        }
+        self.1 += bytes.len() as u64;
         Ok(bytes.len())
     }
 
@@ -84,7 +96,7 @@ impl<M: StateMachine> Replicated<M> {
         if self.state.group.log_end.load(SeqCst) == 0 {
             self.record(own)?;
         } else if let Some(file) =
-            recorded.filter(|it| own.is_none_or(|own| own.bytes != it.head.given))
+            recorded.filter(|it| own.is_none_or(|own| own.whole != it.head.given))
         {
             self.become_file(file).with_context(|| {
                 format!(
@@ -101,25 +113,30 @@ impl<M: StateMachine> Replicated<M> {
 
     /// `None` if the state has no snapshot. The first regular one then reports why.
     fn fingerprint(&self) -> Option<Fingerprint> {
-        let mut tally = Tally(SipHasher13::new(), [0; 256]);
         let (_, state) = self.state.freeze().ok()?;
-        let typed = catch(|| Ok(state.typed().and_then(TypedState::content_hash))).ok()?;
-        write_frozen(state, &mut tally).ok()?;
         let version = self.state.machine().ok()?.read().declared_version();
         let name = std::any::type_name::<M>();
+        let program = hash(|to| to.bytes(name).u64(size_of::<M>() as u64).u64(version.into()));
+        if let Some(typed) = state.typed() {
+            let ContentHashes { whole, collections } =
+                catch(|| Ok(typed.content_hashes())).ok()??;
+            return Some(Fingerprint { whole, collections, stream_bytes: 0, program });
+        }
+        let mut tally = Tally(SipHasher13::new(), 0);
+        write_frozen(state, &mut tally).ok()?;
         Some(Fingerprint {
-            bytes: tally.0.finish(),
-            content: typed.unwrap_or_else(|| hash(|to| tally.1.into_iter().fold(to, Encoder::u64))),
-            program: hash(|to| to.bytes(name).u64(size_of::<M>() as u64).u64(version.into())),
+            whole: tally.0.finish(),
+            collections: 0,
+            stream_bytes: tally.1,
+            program,
         })
     }
 
-    /// Saves the first group's state in memory, so that later starts need not pass it again. A
-    /// factory gives a further group's at each start.
+    /// Saves a state in memory, so that neither a later start nor a copy of the log lacks it.
     fn record(&self, own: Option<Fingerprint>) -> anyhow::Result<()> {
         let group = &self.state.group;
-        let Some(own) = own.filter(|_| group.is_first() && !self.is_on_disk) else { return Ok(()) };
+        let Some(own) = own.filter(|_| !self.is_on_disk) else { return Ok(()) };
         let (head, state) = self.state.freeze()?;
-        self.bear(group.store.save(Head { given: own.bytes, ..head }, Some(state), Pace::Full))
+        self.bear(group.store.save(Head { given: own.whole, ..head }, Some(state), Pace::Full))
     }
 }

@@ -53,7 +53,8 @@ impl<M: StateMachine> SharedState<M> {
             // Such a state has no snapshot, so the log still has its commands.
             Err(error) if TooDeep::caused(&error) || Unreadable::caused(&error) => {
                 let copy = StoredCopy::of(&self.group, EntryId::default(), last)?;
-                if copy.lacks_state() {
+                // Without a file, not even the initial state was readable, and it may hold data.
+                if copy.lacks_state() || (copy.file.is_none() && Unreadable::caused(&error)) {
                     return Err(error);
                 }
                 copy.write(&self.group, None, path, call)?;

@@ -38,7 +38,7 @@ impl SnapshotStore {
             let write =
                 |to: &mut dyn Write| catch(|| typed.write(form, to).map_err(|it| anyhow!(it)));
             let (file, name) = draft()?.fill(self.group, head.clone(), write)?;
-            self.read_back(&file, typed)?;
+            self.read_back(&file, typed, form)?;
             if is_upgraded && form == Form::Positional {
                 tracing::warn!(
                     group = self.group.0,
@@ -49,9 +49,15 @@ impl SnapshotStore {
         })
     }
 
-    fn read_back(&self, file: &SnapshotFile, state: &dyn TypedState) -> anyhow::Result<()> {
+    fn read_back(
+        &self,
+        file: &SnapshotFile,
+        state: &dyn TypedState,
+        form: Form,
+    ) -> anyhow::Result<()> {
         file.read_state(|from| {
-            let outcome = state.read_back(&mut UntilClosed { from, is_closed: &self.is_closed });
+            let outcome =
+                state.read_back(form, &mut UntilClosed { from, is_closed: &self.is_closed });
             ensure!(!self.is_closed(), "the member has ended");
             outcome.context(MachineCall::snapshot(self.group, file.head.applied.index.0))
         })

@@ -145,3 +145,84 @@ async fn further_groups_get_the_data_of_their_first_members() {
     until(async || is(ReplicaState::Open)).await;
     has(&members[0].replica(8).await.unwrap(), 3).await;
 }
+
+/// A state that differs between members from the start, though not by its data.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Stamped {
+    member: u64,
+    prices: HashMap<u64, u64>,
+    #[serde(skip)]
+    cache: u64,
+    #[serde(skip_deserializing)]
+    lost: u64,
+}
+
+impl Machine for Stamped {
+    type Command = u64;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = Self;
+
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<()>, BoxError> {
+        Ok(batch.map(|_, lost| self.lost = lost))
+    }
+}
+
+fn stamped(member: u64) -> Stamped {
+    Stamped { member, prices: (0..100).map(|item| (item, item)).collect(), cache: 77, lost: 0 }
+}
+
+#[tokio::test]
+async fn founders_may_differ_by_a_value_outside_of_their_collections() {
+    let cluster = Cluster::new(28958, 2);
+    let members = [1, 2].map(|id| config(&cluster, id).launch(stamped(id)).unwrap());
+    members[0].propose(&7).await.unwrap();
+    assert_eq!(members[1].read(|it| it.lost).await, Ok(7));
+}
+
+#[tokio::test]
+async fn order_of_an_initial_map_forces_no_snapshot_on_a_restart_or_a_new_member() {
+    let cluster = Cluster::new(28959, 1);
+    // No snapshot can hold the state after this command.
+    config(&cluster, 1).launch(stamped(0)).unwrap().propose(&7).await.unwrap();
+    let first = config(&cluster, 1).launch(stamped(0)).unwrap();
+    first.add_voter(2, cluster.address(2)).await.unwrap();
+    for member in [config(&cluster, 2).launch(stamped(0)).unwrap(), first.clone()] {
+        assert_eq!(member.read(|it| (it.lost, it.cache)).await, Ok((7, 77)));
+    }
+}
+
+#[tokio::test]
+async fn backup_fails_if_no_file_can_hold_the_initial_state() {
+    let cluster = Cluster::new(28960, 1);
+    let first = config(&cluster, 1).launch(Stamped { lost: 1, ..stamped(0) }).unwrap();
+    first.propose(&7).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    assert!(first.backup(dir.path().join("backup")).await.is_err());
+}
+
+#[tokio::test]
+async fn founders_that_all_differ_do_not_wait_in_silence() {
+    let cluster = Cluster::new(28961, 3);
+    let members =
+        [1, 2, 3].map(|id| started(config(&cluster, id).groups(move |_| Ok(imported(id)))));
+    members[0].create_group(7, &[1, 2, 3]).await.unwrap();
+    let has_failed = |it: &&Replica<Numbers>| {
+        it.group_status(7).is_some_and(|it| it.replica == ReplicaState::Failed)
+    };
+    until(async || members.iter().filter(has_failed).count() >= 2).await;
+}
+
+#[tokio::test]
+async fn copy_of_a_removed_group_has_the_data_that_it_began_with() {
+    let cluster = Cluster::new(28962, 1);
+    let open = |group| Ok(imported(if group == 7 { 3 } else { 0 }));
+    let member = started(config(&cluster, 1).groups(open));
+    member.create_group(7, &[1]).await.unwrap();
+    add(&member.replica(7).await.unwrap(), 3..4).await;
+    member.remove_group(7).await.unwrap();
+    let copy = cluster.dir(1).join("set-aside/group-7");
+    until(async || copy.exists()).await;
+    member.recover(8, quorate::Recovery::Create, &copy).await.unwrap();
+    has(&member.replica(8).await.unwrap(), 4).await;
+}

@@ -6,13 +6,13 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     Survey,
-    compare::{compare, content_hash},
+    compare::{compare, content_hashes},
     decode::state_from_read,
 };
 use crate::{
     BoxError,
     fatal::catch,
-    machine::{Form, TooDeep, TypedState, Unreadable},
+    machine::{ContentHashes, Form, TooDeep, TypedState, Unreadable},
 };
 
 /// A clone of a state that is not too deep.
@@ -38,15 +38,20 @@ impl<M: Serialize + DeserializeOwned + Send> TypedState for Cloned<M> {
         self.survey.write(to, &self.state, form).map_err(not_encoded)
     }
 
-    fn content_hash(&self) -> Option<u64> {
-        content_hash(&self.state)
+    fn content_hashes(&self) -> Option<ContentHashes> {
+        content_hashes(&self.state)
     }
 
-    fn read_back(&self, from: &mut dyn Read) -> Result<(), Unreadable> {
+    fn read_back(&self, form: Form, from: &mut dyn Read) -> Result<(), Unreadable> {
+        let reread = || {
+            let mut bytes = Vec::new();
+            self.write(form, &mut bytes).ok()?;
+            Some(state_from_read::<M>(&mut bytes.as_slice()).ok()?.0)
+        };
         // Every member would meet the same panic, at each start.
         let compared = catch(|| {
             let (copy, _) = state_from_read::<M>(from).map_err(anyhow::Error::from_boxed)?;
-            Ok(compare(&self.state, &copy))
+            Ok(compare(&self.state, &copy, reread))
         });
         compared.map_err(|error| Unreadable::Decoding(format!("{error:#}")))?
     }

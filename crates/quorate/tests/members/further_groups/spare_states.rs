@@ -50,7 +50,7 @@ async fn fails_with(member: &Node, group: u64, why: &str) {
 
 /// Writes the files `state` and `commands` of a group with the number 1, and returns its index.
 async fn write_backups(cluster: &Cluster) -> u64 {
-    let member = start(cluster.plain(1).snapshot_count(1_000).groups(|_| Ok(Stored::default())));
+    let member = start(cluster.plain(1).snapshot_count(1_000).groups(|_| Ok(Stored::unsaved())));
     let member = member.await;
     member.create_group(6, &[1]).await.unwrap();
     put(&member, 6, 1).await;

@@ -14,6 +14,8 @@ use super::*;
 pub(super) struct Stored {
     content: Arc<Mutex<Content>>,
     is_on_disk: bool,
+    /// An empty state has no snapshot, so a copy of a young group has only commands.
+    is_unsaved: bool,
 }
 
 type Content = (LogPosition, Vec<(u64, u64)>);
@@ -33,6 +35,9 @@ impl Machine for Stored {
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
         let all = self.all();
+        if self.is_unsaved && all.is_empty() {
+            return Err("nothing to save".into());
+        }
         Ok(FrozenState::new(move |to| Ok(serde_json::to_writer(to, &all)?)))
     }
 
@@ -53,6 +58,10 @@ impl Machine for Stored {
 impl Stored {
     pub(super) fn on_disk() -> Self {
         Self { is_on_disk: true, ..Self::default() }
+    }
+
+    pub(super) fn unsaved() -> Self {
+        Self { is_unsaved: true, ..Self::default() }
     }
 
     /// An empty state on disk that claims to have applied `index`.

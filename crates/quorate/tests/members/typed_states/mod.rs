@@ -165,8 +165,8 @@ async fn readable_form_waits_for_all_members_and_then_reaches_a_new_one() {
     members.push(start(3));
     for member in &members {
         until(async || {
-            member.propose(&0).await.unwrap();
-            member.take_snapshot().await.is_ok()
+            // A snapshot may supersede the late member's first command.
+            member.propose(&0).await.is_ok() && member.take_snapshot().await.is_ok()
         })
         .await;
         assert_eq!(metric(member, UNREADABLE), 0);

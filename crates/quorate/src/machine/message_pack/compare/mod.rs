@@ -15,19 +15,34 @@ use std::{
 
 use serde::{Serialize, Serializer, de::value::Error, ser};
 
-use crate::machine::Unreadable;
+use crate::machine::{ContentHashes, Unreadable};
 
 type Name = &'static str;
 
-/// Checks that `copy`, which was read back, is the same as `original`.
-pub(super) fn compare<T: Serialize>(original: &T, copy: &T) -> Result<(), Unreadable> {
+/// How often a state that differs is read again. Each reading of a map of two entries has the same
+/// order as the first with a chance of one in two.
+const REREADS_MAX: usize = 6;
+
+/// Checks that `copy`, which was read back, is the same as `original`. A field does not count if it
+/// also differs between two readings, which `reread` gives: its `Serialize` then shows the order of
+/// a `HashMap` or the time, and a difference proves nothing.
+pub(super) fn compare<T: Serialize>(
+    original: &T,
+    copy: &T,
+    mut reread: impl FnMut() -> Option<T>,
+) -> Result<(), Unreadable> {
     // A type's compact form may show what its text form leaves out, and the other way round.
     for is_readable in [false, true] {
         let first = Summary::of(original, is_readable);
         let second = Summary::of(copy, is_readable);
-        if first.hash != second.hash {
-            let field = first.fields.iter().find(|field| !second.fields.contains(field));
-            let place = field.map(|(name, _)| format!("the state's field `{name}`"));
+        let mut changed = first.differences(&second);
+        for _ in 0..REREADS_MAX {
+            let Some(again) = (!changed.is_empty()).then(&mut reread).flatten() else { break };
+            let unstable = second.differences(&Summary::of(&again, is_readable));
+            changed.retain(|field| !unstable.contains(field));
+        }
+        if let Some(field) = changed.first() {
+            let place = field.map(|name| format!("the state's field `{name}`"));
             return Err(Unreadable::Changed(place.unwrap_or_else(|| "the state".into())));
         }
         if !first.has_text_form {
@@ -37,15 +52,17 @@ pub(super) fn compare<T: Serialize>(original: &T, copy: &T) -> Result<(), Unread
     Ok(())
 }
 
-/// The hash by which `value` is compared; `None` if it cannot be serialized.
-pub(super) fn content_hash<T: Serialize>(value: &T) -> Option<u64> {
-    Summary::of(value, false).hash
+/// The hashes of `value`; `None` if it cannot be serialized.
+pub(super) fn content_hashes<T: Serialize>(value: &T) -> Option<ContentHashes> {
+    let Summary { hash, collections, .. } = Summary::of(value, false);
+    Some(ContentHashes { whole: hash?, collections })
 }
 
 /// The outcome of a [`Pass`].
 struct Summary {
     /// `None` if the value cannot be serialized in this form.
     hash: Option<u64>,
+    collections: u64,
     has_text_form: bool,
     fields: Vec<(Name, u64)>,
 }
@@ -56,7 +73,20 @@ impl Summary {
     fn of<T: Serialize>(value: &T, is_readable: bool) -> Self {
         let pass = Pass { is_readable, ..Pass::default() };
         let hash = pass.hash(value);
-        Self { hash, has_text_form: pass.has_text_form.get(), fields: pass.fields.into_inner() }
+        let collections = pass.collections.get();
+        let has_text_form = pass.has_text_form.get();
+        Self { hash, collections, has_text_form, fields: pass.fields.into_inner() }
+    }
+
+    /// The fields that differ in `other`. `None` stands for a value in which no field does.
+    fn differences(&self, other: &Self) -> Vec<Option<Name>> {
+        if self.hash == other.hash {
+            return Vec::new();
+        }
+        let both = self.fields.iter().chain(&other.fields);
+        let changed = both.filter(|it| !self.fields.contains(it) || !other.fields.contains(it));
+        let names: Vec<_> = changed.map(|(name, _)| Some(*name)).collect();
+        if names.is_empty() { vec![None] } else { names }
     }
 }
 
@@ -66,6 +96,8 @@ struct Pass {
     is_readable: bool,
     /// Whether some type has asked for `is_readable`.
     has_text_form: Cell<bool>,
+    /// The sum of the hashes of all lists, sets and maps.
+    collections: Cell<u64>,
     /// The hash of each field of the outermost struct.
     fields: RefCell<Vec<(Name, u64)>>,
 }
@@ -200,6 +232,13 @@ impl Parts<'_> {
             if self.is_ordered { mix(self.hash, part) } else { self.hash.wrapping_add(part) };
     }
 
+    fn finish_collection(self) -> u64 {
+        let sum = &self.hasher.pass.collections;
+        let hash = self.finish();
+        sum.set(sum.get().wrapping_add(hash));
+        hash
+    }
+
     /// Mixes once more, or the sums of nested sets would run into one another.
     fn finish(self) -> u64 {
         mix(self.hash, 0)
@@ -297,7 +336,7 @@ impl<'a> Serializer for Hasher<'a> {
         for item in items {
             parts.add(this.item(&item)?);
         }
-        Ok(parts.finish())
+        Ok(parts.finish_collection())
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
@@ -313,7 +352,7 @@ impl<'a> Serializer for Hasher<'a> {
         for (key, value) in entries {
             parts.add(mix(this.item(&key)?, this.item(&value)?));
         }
-        Ok(parts.finish())
+        Ok(parts.finish_collection())
     }
 
     fn serialize_tuple(self, length: usize) -> Result<Parts<'a>, Error> {

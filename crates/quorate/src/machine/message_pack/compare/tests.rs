@@ -8,7 +8,7 @@ use super::*;
 fn difference<T: Serialize>(original: T, copy: T) -> Option<String> {
     // As in a read-back, one is on the heap and one on the stack.
     let pair = (Box::new(original), copy);
-    compare(&*pair.0, &pair.1).err().map(|error| error.to_string())
+    compare(&*pair.0, &pair.1, || None).err().map(|error| error.to_string())
 }
 
 #[derive(Serialize)]
@@ -84,7 +84,11 @@ fn values_that_serde_tells_apart_differ() {
     let copies = values();
     for (first, original) in originals.iter().enumerate() {
         for (second, copy) in copies.iter().enumerate() {
-            assert_eq!(compare(original, copy).is_ok(), first == second, "{first} and {second}");
+            assert_eq!(
+                compare(original, copy, || None).is_ok(),
+                first == second,
+                "{first} and {second}"
+            );
         }
     }
 }
@@ -145,4 +149,22 @@ fn both_forms_of_a_type_are_compared() {
     assert_eq!(difference(TwoForms(0, 0), TwoForms(0, 0)), None);
     assert!(difference(TwoForms(0, 0), TwoForms(1, 0)).is_some());
     assert!(difference(TwoForms(0, 0), TwoForms(0, 1)).is_some());
+}
+
+#[test]
+fn field_that_differs_between_two_readings_does_not_count() {
+    #[derive(Serialize)]
+    struct State {
+        age: u64,
+        count: u64,
+    }
+    let original = State { age: 0, count: 1 };
+    let outcome = |count, ages: &[u64]| {
+        let mut ages = ages.iter();
+        let reread = || ages.next().map(|age| State { age: *age, count });
+        compare(&original, &State { age: 1, count }, reread).map_err(|error| error.to_string())
+    };
+    assert_eq!(outcome(1, &[1, 1, 2]), Ok(()));
+    assert!(outcome(1, &[1; REREADS_MAX + 1]).unwrap_err().contains("`age`"));
+    assert!(outcome(0, &[2]).unwrap_err().contains("`count`"));
 }
