@@ -246,8 +246,53 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_cluster::TestCluster;
 
     const DOUBT_NS: u64 = 100;
+
+    fn is_fenced(cluster: &TestCluster) -> bool {
+        cluster.member(1).process().group(GroupId(7)).unwrap().is_fenced()
+    }
+
+    /// Whether a call of member 1 waits for the fence until its timeout.
+    fn waits(cluster: &mut TestCluster) -> bool {
+        let process = Arc::clone(cluster.member(1).process());
+        let began = process.host.clock.now();
+        cluster.run(process.until_confirmed());
+        process.host.clock.elapsed(began) >= process.config.call_timeout()
+    }
+
+    #[test]
+    fn group_is_fenced_after_a_start_and_after_a_long_time_without_a_leader() {
+        let mut cluster = TestCluster::new(3);
+        cluster.create(7);
+        (1..=3).for_each(|id| cluster.crash(id));
+        cluster.start(1);
+        assert!(waits(&mut cluster) && is_fenced(&cluster));
+        cluster.start(2);
+        cluster.until(|cluster| !is_fenced(cluster));
+        assert!(!waits(&mut cluster));
+        let replica = cluster.replica(1, 7);
+        cluster.until(|_| replica.leader().is_some());
+        cluster.crash(2);
+        cluster.until(|_| replica.leader().is_none());
+        let doubt = Duration::from_nanos(cluster.member(1).process().doubt_ns());
+        cluster.pass(doubt / 2);
+        assert!(!is_fenced(&cluster));
+        cluster.pass(doubt);
+        assert!(is_fenced(&cluster));
+    }
+
+    #[test]
+    fn fence_closes_by_itself_when_no_tick_extends_it() {
+        let now = Arc::<AtomicU64>::default();
+        let fence = Fence::new(Clock::Simulated(Arc::clone(&now)));
+        fence.closes_at.store(DOUBT_NS, SeqCst);
+        for (at, is_open) in [(DOUBT_NS - 1, true), (DOUBT_NS, false)] {
+            now.store(at, SeqCst);
+            assert_eq!(fence.is_confirmed(), is_open);
+        }
+    }
 
     /// A member may be paused before its first read has ended, or while it repeats it.
     #[test]

@@ -143,10 +143,10 @@ async fn removed_member_with_the_only_copy_can_end_the_move() {
 #[tokio::test]
 async fn group_is_removed_although_its_last_snapshot_cannot_be_written() {
     let cluster = Cluster::new(28506, 1);
-    let unsaved = |_| Ok(super::survivors::Stored::unsaved());
+    let unsaved = |_| Ok(survivors::Stored::unsaved());
     let member = start(cluster.plain(1).snapshot_count(1_000).groups(unsaved)).await;
     member.create_group(7, &[1]).await.unwrap();
-    member.replica::<super::survivors::Stored>(7).await.unwrap().propose(&0).await.unwrap();
+    member.replica::<survivors::Stored>(7).await.unwrap().propose(&0).await.unwrap();
     std::fs::remove_dir_all(cluster.path("1/snapshots")).unwrap();
     member.remove_group(7).await.unwrap();
     add(&member, 0..1).await;
