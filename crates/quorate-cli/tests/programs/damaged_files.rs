@@ -119,11 +119,14 @@ fn readable_keys_are_saved_from_a_damaged_state() {
     ctl(port, &["put", "kept", "value"]);
     assert!(member.end(rustix::process::Signal::TERM).success());
     spoil(&home.join("old0/member/quorate/state"), "<MARKER>");
+    let member = start(home, "old", &[port], 0);
+    ctl(port, &["put", "later", "only-in-the-log"]);
+    drop(member);
 
     let refusal = run(home, "backup save saved --data-dir=old0").unwrap_err();
     assert!(refusal.contains("--allow-incomplete"), "{refusal}");
     let saved = run(home, "backup save saved --data-dir=old0 --allow-incomplete").unwrap();
     assert!(saved.contains("lack 1 damaged keys") && saved.contains("\"lost\" is lost"), "{saved}");
     let _member = restored(home, port);
-    assert_eq!(ctl(port, &["get", "a", "z"]), "kept\nvalue\n");
+    assert_eq!(ctl(port, &["get", "a", "z"]), "kept\nvalue\nlater\nonly-in-the-log\n");
 }

@@ -189,19 +189,47 @@ impl StoppedMember {
     ///
     /// # Errors
     /// An entry can't be applied; those of the disk.
-    pub fn newest(self, mut scratch: Box<dyn Engine>, meter: Meter<'_>) -> Result<Store> {
-        let Self { mut log, store, last: EntryId { index: last, .. }, site_rules, .. } = self;
-        if store.applied().index == last.0 {
-            return Ok(store);
+    pub fn newest(mut self, scratch: Box<dyn Engine>, meter: Meter<'_>) -> Result<Store> {
+        Ok(self.copy_if_behind(scratch, meter)?.unwrap_or(self.store))
+    }
+
+    /// As [`Self::newest`], but `None` if that is the member's own state.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn copy_if_behind(
+        &mut self,
+        mut scratch: Box<dyn Engine>,
+        meter: Meter<'_>,
+    ) -> Result<Option<Store>> {
+        if self.store.applied().index == self.last.index.0 {
+            return Ok(None);
         }
-        let tell = Stage::Copy.begin(store.size()?.in_use, meter);
-        copy(&**store.reader().view(), &mut *scratch, tell)?;
-        let mut store = Store::open(scratch)?.with_sites(site_rules);
+        let tell = Stage::Copy.begin(self.store.size()?.in_use, meter);
+        copy(&**self.store.reader().view(), &mut *scratch, tell)?;
+        self.replay(Store::open(scratch)?, meter).map(Some)
+    }
+
+    /// The member's own state.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Applies the log beyond the member's state to `copy`, which was made from that state.
+    ///
+    /// # Errors
+    /// An entry can't be applied; those of the disk.
+    pub fn replay(&mut self, copy: Store, meter: Meter<'_>) -> Result<Store> {
+        let last = self.last.index;
+        let mut store = copy.with_sites(self.site_rules);
         let before = store.applied().index;
         let mut tell = Stage::Replay.begin(last.0 - before, meter);
         while store.applied().index < last.0 {
             let first = Index(store.applied().index).next();
-            let entries = log.read(EntryRange { first, last })?;
+            let entries = self.log.read(EntryRange { first, last })?;
+            if entries.is_empty() {
+                break;
+            }
             let mut run = Vec::new();
             for (index, entry) in (first.0..).zip(&entries) {
                 let open = || {

@@ -23,7 +23,8 @@ pub(crate) fn describe(shared: &Shared) -> Option<String> {
     };
     let remedy = if shared.damage.is_stuck.load(Relaxed) {
         "No other member has sent them. Keep the data directory, and start a member that has them; \
-         it is then asked again. If there is none, restore a backup with `quorate backup restore`"
+         it is then asked again. If there is none, restore a backup with `quorate backup restore`; \
+         `quorate backup save --data-dir DIR --allow-incomplete` makes one of the other keys"
     } else {
         "It is fetching them from another member"
     };

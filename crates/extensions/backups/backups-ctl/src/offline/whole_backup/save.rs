@@ -165,22 +165,23 @@ fn write_keys(
         anyhow::Ok(has_table)
     };
     let mut unsaved = Vec::new();
-    while let Some((dir, _, member)) = members.pop() {
+    while let Some((dir, _, mut member)) = members.pop() {
         let absent = member.absent_majority(&given);
         let is_salvaged = member.is_salvaged();
         let is_newest = Some(member.last()) == newest;
-        let state = member.applied_state();
         let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
-            save(&stages::follow(|meter| member.newest(engine, meter))?)
+            let copy = stages::follow(|meter| member.copy_if_behind(engine, meter))?;
+            save(copy.as_ref().unwrap_or(member.store()))
         });
         let has_table = match written {
             Ok(has_table) => has_table,
             Err(error) => {
-                manifest
-                    .warnings
-                    .push(format!("etcd's keys in {} are left out: {error:#}", dir.display()));
+                manifest.warnings.push(format!(
+                    "etcd's keys in {} cannot be saved whole: {error:#}",
+                    dir.display()
+                ));
                 is_damaged = true;
-                unsaved.push((dir, state));
+                unsaved.push((dir, member));
                 continue;
             }
         };
@@ -206,19 +207,23 @@ fn write_keys(
         }
         return Some(has_table);
     }
-    for (dir, state) in unsaved {
+    for (dir, mut member) in unsaved {
         let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
-            let (store, lost) = readable_keys::copy(&state, engine)?;
-            Ok((save(&store)?, lost))
+            let (store, lost) = readable_keys::copy(&member.applied_state(), engine)?;
+            let store = stages::follow(|meter| member.replay(store, meter))?;
+            Ok((save(&store)?, lost, store.reader().revision()))
         });
-        let Ok((has_table, lost)) = written else { continue };
+        let Ok((has_table, lost, revision)) = written else { continue };
         manifest.gaps.push(format!(
-            "etcd's keys are from the damaged state in {}: they have revision {} and no history, \
-             may lack later writes, and lack {} damaged keys",
+            "etcd's keys are from the damaged state in {} and its log: they have revision \
+             {revision} and no earlier history, and lack {} damaged keys. The log's last writes \
+             were applied as if those keys did not exist",
             dir.display(),
-            state.revision(),
             lost.len()
         ));
+        if member.is_salvaged() {
+            manifest.gaps.push("that log is damaged too, and may lack later writes".to_owned());
+        }
         let named = lost.iter().map(|key| format!("the key \"{}\" is lost", key.escape_ascii()));
         manifest.gaps.extend(named);
         return Some(has_table);
