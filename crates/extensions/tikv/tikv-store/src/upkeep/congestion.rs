@@ -70,7 +70,11 @@ impl Congestion {
         self.links.get(&store).is_some_and(|link| link.late_sweeps > 0)
     }
 
-    pub(super) fn is_prompt(&self, store: StoreId) -> bool {
+    pub(super) fn is_pinged(&self, store: StoreId) -> bool {
+        self.links.contains_key(&store)
+    }
+
+    fn is_prompt(&self, store: StoreId) -> bool {
         self.links.get(&store).is_some_and(|link| self.pinged - link.answered < PROMPT_PINGS)
     }
 }
@@ -112,7 +116,8 @@ impl RegionStore {
         }
     }
 
-    /// Whether a message is from a leader that is ignored.
+    /// Whether a message is from a leader that is ignored, or asks for an election that slow links
+    /// would make fail.
     pub(crate) fn drops_for_congestion(
         &self,
         region: RegionId,
@@ -121,6 +126,12 @@ impl RegionStore {
     ) -> bool {
         let congestion = &self.upkeep.congestion;
         let is_prompt = |store: StoreId| store == self.id || congestion.is_prompt(store);
+        if let Message::TimeoutNow { .. } = message {
+            let is_slow = |store: StoreId| congestion.is_pinged(store) && !is_prompt(store);
+            let view = self.node.view(region.group()).filter(|_| is_slow(from.store()));
+            let may_vote = |voter| !is_slow(ReplicaId::from(voter).store());
+            return view.is_some_and(|view| !is_quorum(&view, may_vote));
+        }
         congestion.ignored.contains(&from.store())
             && matches!(message, Message::Heartbeat { .. } | Message::AppendEntries { .. })
             && !congestion.is_prompt(from.store())

@@ -72,11 +72,11 @@ impl RegionStore {
     }
 
     /// The voter with the most entries, if it can win an election and no large entry is on its way.
-    /// Its store must answer pings in time: if even those are slow, no election may succeed.
+    /// Its store must take part in pings, by which it refuses if its own links are slow too.
     fn heir(&self, region: RegionId, view: &View<'_>) -> Option<NodeId> {
         let heirs = view.peers().filter(|peer| {
             view.membership.voters.contains(&peer.node)
-                && self.upkeep.congestion.is_prompt(ReplicaId::from(peer.node).store())
+                && self.upkeep.congestion.is_pinged(ReplicaId::from(peer.node).store())
         });
         let heir = heirs.max_by_key(|peer| peer.match_index)?;
         if heir.match_index == view.last.index {
