@@ -11,7 +11,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use crate::{
     ClientTransport,
     activity::ClientActivity,
-    admission::{ClientId, MemoryAccount},
+    admission::{Claimant, ClientId, ConnectionOwner, MemoryAccount, Principal},
     spread::Lending,
 };
 
@@ -54,8 +54,10 @@ impl ClientInfo {
 /// One connection, shared by all its calls in all services.
 #[derive(Debug)]
 pub struct ClientConnection {
-    /// Identifies the client at a [`FairSemaphore`](crate::admission::FairSemaphore).
+    /// Identifies the connection.
     pub id: ClientId,
+    /// The principal that it is charged to. A service that authenticates calls keeps this current.
+    pub owner: Arc<ConnectionOwner>,
     /// Its address and certificate.
     pub info: ClientInfo,
     /// Services charge the memory that they hold for this client here.
@@ -71,6 +73,16 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
+    /// The principal that it is charged to now.
+    pub fn principal(&self) -> Principal {
+        self.owner.principal()
+    }
+
+    /// The claimant of a call that has no principal of its own.
+    pub fn claimant(&self) -> Claimant {
+        Claimant { principal: self.principal(), connection: self.id }
+    }
+
     /// Whether its port is stopping. A call that is dropped then was not given up by its client,
     /// which may repeat it at another member.
     pub fn is_stopping(&self) -> bool {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::{
     ClientConnection, ClientInfo,
     activity::{ClientActivity, RefusalLogLimit},
-    admission::{FairSemaphore, Load, MemoryBudget},
+    admission::{ConnectionOwner, Division, FairSemaphore, Load, MemoryBudget},
     metrics::TransportMetrics,
     spread::Lending,
     trace::Tracer,
@@ -93,6 +93,7 @@ pub struct ClientTransport {
     pub(crate) reporting: CallReporting,
     pub(crate) metrics: TransportMetrics,
     pub(crate) refusal_lines: Mutex<RefusalLogLimit>,
+    division: Division,
     memory: Arc<MemoryBudget>,
     partial_bytes: FairSemaphore,
     next_client: AtomicU64,
@@ -111,6 +112,7 @@ impl ClientTransport {
             reporting,
             metrics,
             refusal_lines: Mutex::default(),
+            division: Division::default(),
             memory: MemoryBudget::new(limits.client_bytes_max),
             partial_bytes: FairSemaphore::shared(partial_max, partial_max / 2, 0),
             next_client: AtomicU64::new(0),
@@ -140,11 +142,17 @@ impl ClientTransport {
         lending: Option<Lending>,
     ) -> Arc<ClientConnection> {
         let id = self.next_client.fetch_add(1, Relaxed);
+        let owner = Arc::new(ConnectionOwner::new(&info));
         let account = self.memory.open(id);
         let transport = Arc::clone(self);
         let activity = Arc::new(ClientActivity::new(id, &info));
         let stop = OnceLock::new();
-        Arc::new(ClientConnection { id, info, account, activity, transport, lending, stop })
+        Arc::new(ClientConnection { id, owner, info, account, activity, transport, lending, stop })
+    }
+
+    /// Whether the cluster is divided between tenants.
+    pub fn division(&self) -> &Division {
+        &self.division
     }
 
     /// The bytes that all connections hold.

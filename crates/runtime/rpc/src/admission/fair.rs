@@ -22,8 +22,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Identifies a connection.
-pub type ClientId = u64;
+use super::ClientId;
 
 /// After this many consecutive requests, a client counts as alone.
 const ALONE_AFTER: u32 = 1_000;

@@ -2,13 +2,15 @@
 
 mod fair;
 mod memory;
+mod principal;
 
 use std::task::Context;
 
 pub(crate) use self::memory::SMALL_BYTES;
 pub use self::{
-    fair::{Acquire, ClientId, FairSemaphore, Load, Permit, QueueFull},
+    fair::{Acquire, FairSemaphore, Load, Permit, QueueFull},
     memory::{Charge, MemoryAccount, MemoryBudget, SHARED_BYTES_MIN},
+    principal::{Claimant, ClientId, ConnectionOwner, Division, Principal, may_hold},
 };
 
 /// Asks for another poll, after this thread has polled its sockets.
