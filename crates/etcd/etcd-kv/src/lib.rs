@@ -98,7 +98,7 @@ pub use lessor::Lessor;
 pub use mvcc::change_search::{ChangeSearch, LargeRevision, TakeEvent};
 pub use purge::PURGE_CHANGE_STEPS;
 pub use questions::{Dated, LongHistory, LongUsage};
-pub use quotas::VERSION_OVERHEAD_BYTES;
+pub use quotas::{VERSION_OVERHEAD_BYTES, quota_bytes_with_history};
 pub use read::get::{GetResponse, is_get};
 pub use read::long_read::{LongHash, LongRange, LongTxn};
 pub use read::stream::{RangeStream, StreamStep};

@@ -29,6 +29,12 @@ use crate::{
 /// and its revisions.
 pub const VERSION_OVERHEAD_BYTES: u64 = 64;
 
+/// The most that a prefix with a quota of `bytes_max` can count, in live keys and old versions
+/// together. The index of keys and the tombstones come on top, in the cluster's own quota.
+pub const fn quota_bytes_with_history(bytes_max: u64) -> u64 {
+    bytes_max.saturating_mul(2)
+}
+
 /// The slices of a count that a write waits for. They only bound its memory.
 const URGENT_SLICE_STEPS: usize = 65_536;
 
