@@ -14,7 +14,9 @@ use std::{
 
 use quorate_duties::{ClusterSetting, DiskLevel, Feature, SettingOrigin};
 use quorate_etcd_api::open_views::STREAMS_SPARED;
-use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory, StorageSettings};
+use quorate_etcd_kv::{
+    Command, MemberDirectories, MemberDirectory, StorageSettings, lessor::LEASE_STEP_NS,
+};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_host::{IDLE_PAUSE, Waiter, nanoseconds};
@@ -62,6 +64,8 @@ pub struct LeaderTasks {
     /// The number of ticks as leader.
     ticks: usize,
     damage_watch: DamageWatch,
+    /// The last step on leases has left some that are due.
+    has_lease_backlog: bool,
 }
 
 impl LeaderTasks {
@@ -84,6 +88,7 @@ impl LeaderTasks {
             was_disk_low: false,
             ran_at: Mono(0),
             ticks: 0,
+            has_lease_backlog: false,
         }
     }
 
@@ -101,6 +106,19 @@ impl LeaderTasks {
             host.idleness.note_work();
         }
         host.idleness.observe(now, IDLE_AFTER);
+    }
+
+    /// The pause after which [`Self::step_leases`] has work, if that is before the next tick.
+    /// Without those calls, each tick does the steps of its interval at once.
+    pub fn next_lease_step(&self) -> Option<Duration> {
+        self.has_lease_backlog.then_some(Duration::from_nanos(LEASE_STEP_NS))
+    }
+
+    /// Revokes and checkpoints a few of the leases that are due, if this member leads.
+    pub fn step_leases(&mut self) {
+        let leads = self.shared.replica.status.leads();
+        self.has_lease_backlog =
+            leads.is_some_and(|term| leases::expire_and_checkpoint(&self.shared, term));
     }
 
     /// Whether the member has had no work for a while, and expects none.
@@ -139,6 +157,7 @@ impl LeaderTasks {
         self.damage_watch.tick(&self.shared);
         // Such a state knows neither users nor settings, so nothing may be decided by it.
         if self.shared.state.reader.load().is_incomplete() {
+            self.has_lease_backlog = false;
             return self.members_monitor.tick(&self.shared);
         }
         readiness::tick(&self.shared);
@@ -156,8 +175,8 @@ impl LeaderTasks {
         health_check::tick(&self.shared);
         standby_seen::tick(&self.shared);
         let leads = self.shared.replica.status.leads();
-        if let Some(term) = leads {
-            leases::expire_and_checkpoint(&self.shared, term);
+        self.step_leases();
+        if leads.is_some() {
             self.ticks = self.ticks.wrapping_add(1);
             changes::set_lease(&self.shared);
             changes::promote_ready(&self.shared, self.ticks);

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use quorate_etcd_kv::{
-    Command, LeaseChange, Lessor,
-    lessor::{REVOKE_BATCH_MAX, Renewal},
+    Budget, Command, LeaseChange, Lessor, Reader,
+    lessor::{LeaseStep, REVOKING_KEYS_MAX, Renewal},
 };
 use quorate_etcd_member::Bug;
 use quorate_etcd_proto::etcdserverpb::{
@@ -126,29 +126,38 @@ fn unrenewed(shared: &Shared, id: i64) -> Renewal {
     granted.map_or(Renewal::Unknown, |lease| Renewal::Renewed { ttl: lease.ttl })
 }
 
-/// Expires leases and checkpoints the others, for the leadership of `term`. Does nothing while the
-/// lessor still belongs to another leadership, which means that the apply side lags.
-pub(crate) fn expire_and_checkpoint(shared: &Shared, term: Term) {
+/// Does one step of expiring leases and checkpointing the others, for the leadership of `term`.
+/// Returns whether more is due. Does nothing while the lessor still belongs to another leadership,
+/// which means that the apply side lags.
+pub(crate) fn expire_and_checkpoint(shared: &Shared, term: Term) -> bool {
     let now = shared.host.clock.now().0;
     // Held until everything is proposed: a renewal must not overtake a checkpoint of the time
     // before it.
     let mut lessor = shared.lessor.lock();
     let is_current = lessor.primary_term() == Some(term.0);
     if !is_current && !shared.makes(Bug::LessorOfAnyTerm) {
-        return;
+        return false;
     }
     let unbound = shared.makes(Bug::RevocationUnbound);
     let scope = if unbound { Scope::Anywhere } else { Scope::LeaderOf(term) };
-    for id in lessor.expired(now, REVOKE_BATCH_MAX) {
+    let LeaseStep { expired, checkpoints: due } =
+        lessor.step(now, |id| key_count(&shared.state.reader.load(), id));
+    for id in expired {
         shared.metrics.leases_expired.increment();
         shared.propose(&Command::LeaseRevoke(LeaseRevokeRequest { id }), scope, None);
     }
-    let due = lessor.checkpoints(now);
     if !due.is_empty() {
         let checkpoint = |(id, remaining_ttl)| LeaseCheckpoint { id, remaining_ttl };
         let checkpoints = due.into_iter().map(checkpoint).collect();
         let request = LeaseCheckpointRequest { checkpoints };
         shared.propose(&Command::LeaseCheckpoint(request), scope, None);
     }
-    drop(lessor);
+    lessor.has_backlog()
+}
+
+/// The number of a lease's keys, up to the limit. Keys that are long or unreadable count as many.
+fn key_count(reader: &Reader, id: i64) -> usize {
+    let mut keys = Vec::new();
+    let is_whole = reader.more_lease_keys(id, &mut keys, &mut Budget::new(REVOKING_KEYS_MAX));
+    if is_whole.unwrap_or(false) { keys.len() } else { REVOKING_KEYS_MAX }
 }

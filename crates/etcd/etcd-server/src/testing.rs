@@ -484,6 +484,11 @@ impl Cluster {
         let now = self.now.fetch_add(MS, SeqCst);
         if (now / MS).is_multiple_of(200) {
             self.members.iter_mut().for_each(|member| member.tasks.tick());
+        } else {
+            let tasks = self.members.iter_mut().map(|member| &mut member.tasks);
+            tasks
+                .filter(|it| it.next_lease_step().is_some())
+                .for_each(crate::LeaderTasks::step_leases);
         }
     }
 

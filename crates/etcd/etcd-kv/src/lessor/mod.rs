@@ -39,26 +39,28 @@
 
 mod owners;
 mod queue;
+mod steps;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use self::owners::{Holdings, lease_owner};
-use self::{owners::OwnerQueues, queue::Queue};
+use self::owners::{OwnerQueues, Revoking};
+pub use self::{
+    owners::{Holdings, lease_owner},
+    steps::{CHECKPOINT_BATCH_MAX, LEASE_STEP_NS, LeaseStep, REVOKE_BATCH_MAX},
+};
 use crate::{LEASE_TTL_MAX_SECONDS, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// The maximum number of one owner's leases that expire within one second after a promotion:
-/// three quarters of the revoke rate.
+/// The maximum number of one owner's leases that expire within one second after a promotion. It
+/// is well below the rate of revocations.
 pub const PILE_UP_MAX: usize = 750;
 
-/// The maximum number of leases revoked per batch, every 500 ms.
-pub const REVOKE_BATCH_MAX: usize = 500;
-
-/// The maximum number of checkpoints in one log entry.
-pub const CHECKPOINT_BATCH_MAX: usize = 1000;
+/// An owner's next lease is revoked only while its revocations in flight delete fewer keys than
+/// this. One lease is revoked atomically however many keys it has, so such leases go one by one.
+pub const REVOKING_KEYS_MAX: usize = 256;
 
 /// The delay before an expired lease that still exists is returned for revocation again.
 const REVOKE_RETRY_NS: u64 = 3 * SECOND_NS;
@@ -137,7 +139,10 @@ pub struct Lessor {
     primary_term: Option<u64>,
     revokes: OwnerQueues,
     holdings: Holdings,
-    checkpoints: Queue,
+    checkpoints: OwnerQueues,
+    revoking: Revoking,
+    /// When the last [step](Self::step) was due, if it has left a backlog.
+    backlog_stepped_at_ns: Option<u64>,
     checkpoint_interval_seconds: u32,
 }
 
@@ -148,7 +153,9 @@ impl Default for Lessor {
             primary_term: None,
             revokes: OwnerQueues::default(),
             holdings: Holdings::default(),
-            checkpoints: Queue::default(),
+            checkpoints: OwnerQueues::default(),
+            revoking: Revoking::default(),
+            backlog_stepped_at_ns: None,
             checkpoint_interval_seconds: CHECKPOINT_INTERVAL_SECONDS,
         }
     }
@@ -226,6 +233,8 @@ impl Lessor {
         self.primary_term = None;
         self.revokes.clear();
         self.checkpoints.clear();
+        self.revoking.clear();
+        self.backlog_stepped_at_ns = None;
         self.leases.values_mut().for_each(|lease| *lease = Lease::uncounted(lease.record));
     }
 
@@ -269,31 +278,49 @@ impl Lessor {
 
     /// Returns expired leases to revoke. Owners take turns, each with its longest overdue lease.
     /// A lease is returned once, and again only if it still exists some seconds later.
-    pub fn expired(&mut self, now_ns: u64, leases_max: usize) -> Vec<i64> {
-        self.revokes.take_due(now_ns, leases_max, now_ns.saturating_add(REVOKE_RETRY_NS))
+    ///
+    /// `keys_of` gives the number of a lease's keys, and may stop at [`REVOKING_KEYS_MAX`].
+    pub fn expired(
+        &mut self,
+        now_ns: u64,
+        leases_max: usize,
+        mut keys_of: impl FnMut(i64) -> usize,
+    ) -> Vec<i64> {
+        let again_ns = now_ns.saturating_add(REVOKE_RETRY_NS);
+        let mut ids = Vec::new();
+        self.revokes.take_turns(now_ns, leases_max, |owner, queue| {
+            if self.revoking.keys(owner, now_ns) >= REVOKING_KEYS_MAX {
+                return false;
+            }
+            let Some(id) = queue.pop_due(now_ns) else { return false };
+            queue.set(id, again_ns);
+            self.revoking.add(owner, id, keys_of(id), again_ns);
+            ids.push(id);
+            true
+        });
+        ids
     }
 
-    /// Returns the leases whose checkpoint is due, with their remaining seconds, rounded up; to be
-    /// proposed in one log entry of at most [`CHECKPOINT_BATCH_MAX`]. Each is due again after the
-    /// interval, as long as it has more than that left.
-    pub fn checkpoints(&mut self, now_ns: u64) -> Vec<(i64, i64)> {
+    /// Returns up to `leases_max` leases whose checkpoint is due, with their remaining seconds,
+    /// rounded up; to be proposed in one log entry. Owners take turns. Each lease is due again
+    /// after the interval, as long as it has more than that left.
+    pub fn checkpoints(&mut self, now_ns: u64, leases_max: usize) -> Vec<(i64, i64)> {
         let interval = i64::from(self.checkpoint_interval_seconds);
         let mut due = Vec::new();
-        while due.len() < CHECKPOINT_BATCH_MAX {
-            let Some(id) = self.checkpoints.pop_due(now_ns) else { break };
-            let Some(lease) = self.leases.get_mut(&id) else { continue };
-            let Some(left_ns) = lease.expires_at_ns.and_then(|end| end.checked_sub(now_ns)) else {
-                continue;
-            };
+        self.checkpoints.take_turns(now_ns, leases_max, |_, queue| {
+            let Some(id) = queue.pop_due(now_ns) else { return false };
+            let Some(lease) = self.leases.get_mut(&id) else { return true };
+            let left_ns = lease.expires_at_ns.map_or(0, |end| end.saturating_sub(now_ns));
             let left = i64::try_from(left_ns.div_ceil(SECOND_NS)).unwrap_or(i64::MAX);
             if left > 0 && left < lease.record.ttl && lease.resets_under_way == 0 {
                 lease.is_checkpointing = true;
                 due.push((id, left));
             }
             if left > interval {
-                self.checkpoints.set(id, after_seconds(now_ns, interval));
+                queue.set(id, after_seconds(now_ns, interval));
             }
-        }
+            true
+        });
         due
     }
 
@@ -324,7 +351,8 @@ impl Lessor {
         let Some(lease) = self.leases.remove(&id) else { return };
         self.holdings.remove(lease.record.owner);
         self.revokes.remove(lease.record.owner, id);
-        self.checkpoints.remove(id);
+        self.checkpoints.remove(lease.record.owner, id);
+        self.revoking.remove(lease.record.owner, id);
     }
 
     /// Resetting a checkpoint restores a lease's whole TTL, if it had less and has not expired.
@@ -349,10 +377,11 @@ impl Lessor {
     fn set_end(&mut self, id: i64, now_ns: u64, end: u64) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.expires_at_ns = Some(end);
-        self.revokes.set(lease.record.owner, id, end);
+        let owner = lease.record.owner;
+        self.revokes.set(owner, id, end);
         let interval = i64::from(self.checkpoint_interval_seconds);
-        if lease.seconds_left() > interval && !self.checkpoints.contains(id) {
-            self.checkpoints.set(id, after_seconds(now_ns, interval));
+        if lease.seconds_left() > interval && !self.checkpoints.contains(owner, id) {
+            self.checkpoints.set(owner, id, after_seconds(now_ns, interval));
         }
     }
 }

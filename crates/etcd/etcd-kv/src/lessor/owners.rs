@@ -69,25 +69,33 @@ impl OwnerQueues {
         }
     }
 
-    /// Returns up to `leases_max` leases that are due, one of each owner in turn and each owner's
-    /// longest overdue first. They become due again at `again_ns`, which is later than `now_ns`.
-    pub(super) fn take_due(&mut self, now_ns: u64, leases_max: usize, again_ns: u64) -> Vec<i64> {
+    pub(super) fn contains(&self, owner: u32, id: i64) -> bool {
+        self.queues.get(&owner).is_some_and(|queue| queue.contains(id))
+    }
+
+    /// Gives the owners that have a lease due up to `turns_max` turns in all, one each in a round.
+    /// `serve` takes a lease from the owner's queue, and returns whether it did.
+    pub(super) fn take_turns(
+        &mut self,
+        now_ns: u64,
+        turns_max: usize,
+        mut serve: impl FnMut(u32, &mut Queue) -> bool,
+    ) {
         let is_due = |queue: &Queue| queue.first().is_some_and(|due_ns| due_ns <= now_ns);
-        let mut turns: Vec<_> = self.queues.iter_mut().filter(|(_, it)| is_due(it)).collect();
-        let served = turns.partition_point(|(owner, _)| **owner <= self.last);
-        turns.rotate_left(served);
-        let mut ids = Vec::new();
-        while !turns.is_empty() {
-            turns.retain_mut(|(owner, queue)| {
-                let due = (ids.len() < leases_max).then(|| queue.pop_due(now_ns)).flatten();
-                let Some(id) = due else { return false };
-                queue.set(id, again_ns);
-                ids.push(id);
-                self.last = **owner;
-                true
+        let mut round: Vec<_> = self.queues.iter_mut().filter(|(_, it)| is_due(it)).collect();
+        let served = round.partition_point(|(owner, _)| **owner <= self.last);
+        round.rotate_left(served);
+        let mut turns = 0;
+        while !round.is_empty() {
+            round.retain_mut(|(owner, queue)| {
+                let is_served = turns < turns_max && serve(**owner, queue);
+                if is_served {
+                    turns += 1;
+                    self.last = **owner;
+                }
+                is_served
             });
         }
-        ids
     }
 
     /// The earliest due time.
@@ -97,5 +105,45 @@ impl OwnerQueues {
 
     pub(super) fn clear(&mut self) {
         self.queues.clear();
+    }
+}
+
+/// The revocations of leases with keys that are proposed and not yet applied, by owner.
+#[derive(Debug, Default)]
+pub(super) struct Revoking(BTreeMap<u32, Vec<Revocation>>);
+
+#[derive(Debug)]
+struct Revocation {
+    id: i64,
+    keys: usize,
+    /// From this time on, the proposal counts as lost.
+    lost_at_ns: u64,
+}
+
+impl Revoking {
+    /// The keys that the revocations of `owner` are about to delete.
+    pub(super) fn keys(&mut self, owner: u32, now_ns: u64) -> usize {
+        let Some(own) = self.0.get_mut(&owner) else { return 0 };
+        own.retain(|it| it.lost_at_ns > now_ns);
+        own.iter().map(|it| it.keys).sum()
+    }
+
+    pub(super) fn add(&mut self, owner: u32, id: i64, keys: usize, lost_at_ns: u64) {
+        if keys > 0 {
+            self.0.entry(owner).or_default().push(Revocation { id, keys, lost_at_ns });
+        }
+    }
+
+    pub(super) fn remove(&mut self, owner: u32, id: i64) {
+        if let Entry::Occupied(mut own) = self.0.entry(owner) {
+            own.get_mut().retain(|it| it.id != id);
+            if own.get().is_empty() {
+                own.remove();
+            }
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
     }
 }

@@ -42,10 +42,4 @@ impl Queue {
     pub(super) fn contains(&self, id: i64) -> bool {
         self.by_lease.contains_key(&id)
     }
-
-    /// Removes all leases.
-    pub(super) fn clear(&mut self) {
-        self.by_time.clear();
-        self.by_lease.clear();
-    }
 }

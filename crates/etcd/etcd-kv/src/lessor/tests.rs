@@ -42,9 +42,9 @@ fn a_lease_is_named_at_its_end_and_not_before() {
     let mut lessor = primary();
     granted(&mut lessor, 0, 1, 10);
     assert_eq!(lessor.next_deadline_ns(), Some(seconds(10)));
-    assert!(lessor.expired(seconds(10) - 1, 500).is_empty());
+    assert!(lessor.expired(seconds(10) - 1, 500, |_| 0).is_empty());
     assert_eq!(lessor.remaining(seconds(3) + 1, 1), Some(6));
-    assert_eq!(lessor.expired(seconds(10), 500), [1]);
+    assert_eq!(lessor.expired(seconds(10), 500, |_| 0), [1]);
     assert_eq!(lessor.remaining(seconds(11), 1), Some(0));
 }
 
@@ -53,22 +53,12 @@ fn a_lease_is_named_at_its_end_and_not_before() {
 fn an_expired_lease_is_named_again_only_after_a_while() {
     let mut lessor = primary();
     granted(&mut lessor, 0, 1, 2);
-    assert_eq!(lessor.expired(seconds(2), 500), [1]);
-    assert!(lessor.expired(seconds(5) - 1, 500).is_empty());
-    assert_eq!(lessor.expired(seconds(5), 500), [1]);
+    assert_eq!(lessor.expired(seconds(2), 500, |_| 0), [1]);
+    assert!(lessor.expired(seconds(5) - 1, 500, |_| 0).is_empty());
+    assert_eq!(lessor.expired(seconds(5), 500, |_| 0), [1]);
     lessor.apply(seconds(6), &LeaseChange::Revoked { id: 1 });
-    assert!(lessor.expired(seconds(100), 500).is_empty());
+    assert!(lessor.expired(seconds(100), 500, |_| 0).is_empty());
     assert!(lessor.is_empty());
-}
-
-/// etcd-semantics#lease-expiry
-#[test]
-fn no_more_leases_are_named_than_asked_for() {
-    let mut lessor = primary();
-    (0..1200).for_each(|id| granted(&mut lessor, 0, id, 2));
-    let sizes: Vec<usize> =
-        (0..4).map(|round| lessor.expired(seconds(2) + round, REVOKE_BATCH_MAX).len()).collect();
-    assert_eq!(sizes, [500, 500, 200, 0]);
 }
 
 /// etcd-semantics#lease-new-leader
@@ -76,13 +66,13 @@ fn no_more_leases_are_named_than_asked_for() {
 fn a_new_leader_gives_the_whole_time_and_an_election() {
     let record = LeaseRecord { ttl: 10, remaining_ttl: 0, owner: 0 };
     let mut lessor = of([(1, record)]);
-    assert!(lessor.expired(u64::MAX, 500).is_empty(), "a follower ends nothing");
+    assert!(lessor.expired(u64::MAX, 500, |_| 0).is_empty(), "a follower ends nothing");
     assert_eq!((lessor.remaining(0, 1), lessor.renew(0, 1)), (None, Renewal::NotPrimary));
     lessor.promote(seconds(100), EXTEND_NS, 1);
-    assert!(lessor.expired(seconds(111) - 1, 500).is_empty());
-    assert_eq!(lessor.expired(seconds(111), 500), [1]);
+    assert!(lessor.expired(seconds(111) - 1, 500, |_| 0).is_empty());
+    assert_eq!(lessor.expired(seconds(111), 500, |_| 0), [1]);
     lessor.demote();
-    assert!(lessor.expired(u64::MAX, 500).is_empty() && lessor.next_deadline_ns().is_none());
+    assert!(lessor.expired(u64::MAX, 500, |_| 0).is_empty() && lessor.next_deadline_ns().is_none());
 }
 
 /// etcd-semantics#lease-checkpoint
@@ -112,12 +102,12 @@ fn long_leases_are_checkpointed_every_five_minutes() {
     let mut lessor = primary();
     granted(&mut lessor, 0, 1, 3600);
     granted(&mut lessor, 0, 2, 300);
-    assert!(lessor.checkpoints(seconds(300) - 1).is_empty());
-    assert_eq!(lessor.checkpoints(seconds(300)), [(1, 3300)]);
-    assert!(lessor.checkpoints(seconds(301)).is_empty());
-    assert_eq!(lessor.checkpoints(seconds(600)), [(1, 3000)]);
+    assert!(lessor.checkpoints(seconds(300) - 1, 500).is_empty());
+    assert_eq!(lessor.checkpoints(seconds(300), 500), [(1, 3300)]);
+    assert!(lessor.checkpoints(seconds(301), 500).is_empty());
+    assert_eq!(lessor.checkpoints(seconds(600), 500), [(1, 3000)]);
     lessor.demote();
-    assert!(lessor.checkpoints(u64::MAX).is_empty());
+    assert!(lessor.checkpoints(u64::MAX, 500).is_empty());
 }
 
 /// A checkpoint that is issued but not yet applied would follow a renewal in the log, and undo it.
@@ -125,7 +115,7 @@ fn long_leases_are_checkpointed_every_five_minutes() {
 fn a_checkpoint_on_its_way_is_taken_back_before_a_renewal() {
     let mut lessor = primary();
     granted(&mut lessor, 0, 1, 3600);
-    assert_eq!(lessor.checkpoints(seconds(300)), [(1, 3300)]);
+    assert_eq!(lessor.checkpoints(seconds(300), 500), [(1, 3300)]);
     assert_eq!(lessor.renew(seconds(300), 1), Renewal::ResetCheckpointFirst);
     lessor.apply(seconds(301), &LeaseChange::Checkpointed { id: 1, remaining_ttl: 3300 });
     assert_eq!(lessor.renew(seconds(301), 1), Renewal::ResetCheckpointFirst);
@@ -140,10 +130,10 @@ fn no_checkpoint_is_named_while_one_is_being_taken_back() {
     let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 3000, owner: 0 })]);
     lessor.promote(0, EXTEND_NS, 1);
     assert_eq!(lessor.renew(seconds(299), 1), Renewal::ResetCheckpointFirst);
-    assert_eq!(lessor.checkpoints(seconds(300)), []);
+    assert_eq!(lessor.checkpoints(seconds(300), 500), []);
     lessor.apply(seconds(301), &LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
     assert_eq!(lessor.renew(seconds(301), 1), Renewal::Renewed { ttl: 3600 });
-    assert_eq!(lessor.checkpoints(seconds(600)), [(1, 3301)], "they go on");
+    assert_eq!(lessor.checkpoints(seconds(600), 500), [(1, 3301)], "they go on");
 }
 
 #[test]
@@ -173,14 +163,6 @@ fn time_is_kept_for_one_leadership() {
     assert_eq!((lessor.primary_term(), lessor.remaining(seconds(20), 1)), (Some(7), Some(11)));
 }
 
-#[test]
-fn checkpoints_come_in_bounded_batches() {
-    let mut lessor = primary();
-    (0..1500).for_each(|id| granted(&mut lessor, 0, id, 3600));
-    let sizes: Vec<usize> = (0..3).map(|_| lessor.checkpoints(seconds(300)).len()).collect();
-    assert_eq!(sizes, [1000, 500, 0]);
-}
-
 /// etcd-semantics#lease-expiry
 #[test]
 fn a_pile_up_is_moved_apart_and_nothing_ends_earlier() {
@@ -188,7 +170,7 @@ fn a_pile_up_is_moved_apart_and_nothing_ends_earlier() {
     let mut lessor = of((0..3000).map(|id| (id, record)));
     lessor.promote(0, EXTEND_NS, 1);
     let mut revoke = |second| {
-        let ids = lessor.expired(seconds(second), usize::MAX);
+        let ids = lessor.expired(seconds(second), usize::MAX, |_| 0);
         for id in &ids {
             lessor.apply(seconds(second), &LeaseChange::Revoked { id: *id });
         }
@@ -204,7 +186,7 @@ fn keep_alive_knows_unknown_and_ended_leases() {
     let mut lessor = primary();
     granted(&mut lessor, 0, 1, 5);
     assert_eq!(lessor.renew(seconds(4), 1), Renewal::Renewed { ttl: 5 });
-    assert!(lessor.expired(seconds(9) - 1, 500).is_empty());
+    assert!(lessor.expired(seconds(9) - 1, 500, |_| 0).is_empty());
     assert_eq!(lessor.renew(seconds(9), 1), Renewal::Expiring);
     assert_eq!(lessor.renew(0, 2), Renewal::Unknown);
 }
@@ -270,13 +252,13 @@ impl Pair {
             Step::Renew(id) => self.renew(id),
             Step::Checkpoint => {
                 // In the log, but not yet applied by either server.
-                let due = self.lessors[self.leader].checkpoints(self.now_ns).into_iter();
+                let due = self.lessors[self.leader].checkpoints(self.now_ns, 500).into_iter();
                 let checkpoint =
                     |(id, remaining_ttl)| LeaseChange::Checkpointed { id, remaining_ttl };
                 self.log.extend(due.map(checkpoint));
             }
             Step::Expire => {
-                for id in self.lessors[self.leader].expired(self.now_ns, 500) {
+                for id in self.lessors[self.leader].expired(self.now_ns, 500, |_| 0) {
                     assert!(self.promised_ns[&id] <= self.now_ns, "lease {id} ended early");
                     self.ttl.remove(&id);
                     self.replicate(&LeaseChange::Revoked { id });
@@ -344,8 +326,8 @@ fn owner_with_many_leases_delays_no_other() {
     lessor.promote(0, 0, 1);
     assert_eq!(lessor.remaining(0, -1), Some(11), "it is not spread out behind the crowd");
     let now_ns = 12 * SECOND_NS;
-    assert_eq!([2, 2].map(|most| lessor.expired(now_ns, most)), [[-1, 1], [-2, 2]]);
-    assert_eq!(lessor.expired(now_ns, 3), [3, 4, 5]);
+    assert_eq!([2, 2].map(|most| lessor.expired(now_ns, most, |_| 0)), [[-1, 1], [-2, 2]]);
+    assert_eq!(lessor.expired(now_ns, 3, |_| 0), [3, 4, 5]);
 
     let holdings = lessor.holdings();
     lessor.apply(now_ns, &LeaseChange::Revoked { id: 1 });
@@ -354,4 +336,61 @@ fn owner_with_many_leases_delays_no_other() {
     assert_eq!([3, 7, 9].map(|owner| holdings.of(owner)), [0, 19_999, 2]);
     lessor.load([(1, record(3, 10))]);
     assert_eq!([3, 7].map(|owner| holdings.of(owner)), [1, 0]);
+}
+
+fn crowd(owner: u32, ids: std::ops::Range<i64>, ttl: i64) -> Lessor {
+    let mut lessor = primary();
+    ids.for_each(|id| lessor.apply(0, &LeaseChange::Granted { id, ttl, owner }));
+    lessor
+}
+
+/// etcd-semantics#lease-expiry
+#[test]
+fn backlog_of_leases_goes_in_small_steps_at_a_steady_rate() {
+    for (ttl, due, step) in [(2, 2, [REVOKE_BATCH_MAX, 0]), (3600, 300, [0, CHECKPOINT_BATCH_MAX])]
+    {
+        let size = step[0] + step[1];
+        let mut lessor = crowd(7, 0..i64::try_from(56 * size).unwrap(), ttl);
+        let mut at = |half_steps: u64| {
+            let LeaseStep { expired, checkpoints } =
+                lessor.step(seconds(due) + half_steps * LEASE_STEP_NS / 2, |_| 0);
+            ([expired.len(), checkpoints.len()], lessor.has_backlog())
+        };
+        // A late step makes up for those that were missed, but only for 200 ms of them.
+        for (half_steps, steps) in [(0, 1), (1, 0), (3, 1), (4, 1), (8, 2), (400, 50)] {
+            assert_eq!(at(half_steps), (step.map(|it| it * steps), true), "{half_steps}");
+        }
+        assert_eq!(at(402), (step, false));
+    }
+}
+
+#[test]
+fn time_without_a_backlog_earns_no_larger_step() {
+    let mut lessor = crowd(7, 0..100, 2);
+    assert_eq!(lessor.step(seconds(1), |_| 0), LeaseStep::default());
+    assert_eq!(lessor.step(seconds(2), |_| 0).expired.len(), REVOKE_BATCH_MAX);
+    lessor.promote(seconds(2), 0, 2);
+    assert_eq!(lessor.step(seconds(9), |_| 0).expired.len(), REVOKE_BATCH_MAX);
+}
+
+#[test]
+fn leases_with_many_keys_are_revoked_one_by_one_and_delay_no_other_owner() {
+    let mut lessor = crowd(7, 1..9, 2);
+    lessor.apply(0, &LeaseChange::Granted { id: -1, ttl: 3, owner: 9 });
+    let keys_of = |id| if id == 1 { REVOKING_KEYS_MAX } else { REVOKING_KEYS_MAX / 2 };
+    assert_eq!(lessor.expired(seconds(2), 10, keys_of), [1]);
+    assert_eq!(lessor.expired(seconds(3), 10, keys_of), [-1]);
+    for id in [1, -1] {
+        lessor.apply(seconds(3), &LeaseChange::Revoked { id });
+    }
+    assert_eq!(lessor.expired(seconds(3), 10, keys_of), [2, 3]);
+    assert_eq!(lessor.expired(seconds(6) - 1, 10, keys_of), []);
+    assert_eq!(lessor.expired(seconds(6), 10, keys_of), [4, 5], "the proposals were lost");
+}
+
+#[test]
+fn owners_take_turns_at_checkpoints() {
+    let mut lessor = crowd(7, 1..1_000, 3600);
+    lessor.apply(seconds(1), &LeaseChange::Granted { id: -1, ttl: 3600, owner: 9 });
+    assert_eq!(lessor.checkpoints(seconds(301), 2), [(1, 3299), (-1, 3300)]);
 }

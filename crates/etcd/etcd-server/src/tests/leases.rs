@@ -4,10 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_etcd_api::{Front, Settings, backend::Backend, handle::lease};
-use quorate_etcd_kv::Command;
+use quorate_etcd_kv::{
+    Command,
+    lessor::{REVOKE_BATCH_MAX, REVOKING_KEYS_MAX},
+};
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RequestOp,
+    TxnRequest, request_op::Request,
 };
 use quorate_host::oneshot::Slot;
 use quorate_node::PeerMessage;
@@ -160,4 +164,35 @@ fn lease_keys_are_read_by_the_asked_member() {
     let handle = cluster.handle((leader + 1) % 3);
     assert_eq!(cluster.wait(handle.lease_time_to_live(LEASE)).unwrap(), None);
     assert_eq!(cluster.handle(leader).lease_count(), 0);
+}
+
+/// A client's write waits for every revocation that is ahead of it in the log.
+#[test]
+fn mass_expiry_is_proposed_a_few_leases_or_one_large_lease_at_a_time() {
+    for (leases, keys, proposed_max) in [(100, 1, 2 * REVOKE_BATCH_MAX), (3, REVOKING_KEYS_MAX, 1)]
+    {
+        let mut cluster = Cluster::new(1, &ServerConfig::default());
+        cluster.leader();
+        let handle = cluster.handle(0);
+        for id in 1..=leases {
+            cluster.propose(0, &Command::LeaseGrant(LeaseGrantRequest { id, ttl: 60 })).unwrap();
+            let put = |nth| {
+                let put =
+                    PutRequest { key: format!("{id}/{nth}").into(), lease: id, ..<_>::default() };
+                RequestOp { request: Some(Request::RequestPut(put)) }
+            };
+            let txn = TxnRequest { success: (0..keys).map(put).collect(), ..<_>::default() };
+            cluster.propose(0, &Command::Txn(txn)).unwrap();
+        }
+        cluster.skip(Duration::from_mins(1));
+        let expired = || handle.0.metrics.leases_expired.get();
+        cluster.run_until(|_| expired() > 0);
+        let begun_ms = cluster.now_ms();
+        while handle.lease_count() > 0 {
+            let revoked = leases.unsigned_abs() - handle.lease_count() as u64;
+            assert!(expired() - revoked <= proposed_max as u64, "{} of {leases}", expired());
+            cluster.step();
+        }
+        assert!(cluster.now_ms() - begun_ms < 100, "the steps do not wait for ticks");
+    }
 }

@@ -34,7 +34,7 @@ use std::{
         mpsc,
     },
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, ensure};
@@ -330,7 +330,7 @@ fn drive_tasks(
     let mut counts = PeerCounts::default();
     while !stop.load(Relaxed) {
         if !tasks.is_idle() || block_on(runtime.rest(TICK)).is_err() {
-            thread::park_timeout(TICK);
+            wait_for_tick(&mut tasks);
         }
         sockets.count(&mut counts, metrics);
         tasks.tick();
@@ -340,6 +340,16 @@ fn drive_tasks(
         }
     }
     None
+}
+
+/// Waits for one [`TICK`], and meanwhile works off a backlog of leases.
+fn wait_for_tick(tasks: &mut LeaderTasks) {
+    let begun = Instant::now();
+    while let Some(pause) = tasks.next_lease_step().filter(|it| begun.elapsed() + *it < TICK) {
+        thread::sleep(pause);
+        tasks.step_leases();
+    }
+    thread::park_timeout(TICK.saturating_sub(begun.elapsed()));
 }
 
 fn open_front(member: &Member, traces: Option<&Traces>) -> anyhow::Result<Running> {
