@@ -14,6 +14,9 @@ flushes and compactions, which run by the clock. Nor are the cross-checks of a b
 With --tenants N, authentication is on and the load is one user's. That user and N - 1 others have a rate, and N prefixes
 of the puts' keys have a quota; no limit is reached. Compare it with --tenants 0, which logs in and sets no limit.
 
+--overhead BEFORE prints two figures for a put, each from medians of five samples: what the program adds to the earlier
+build BEFORE in a cluster without limits, and what 1,000 tenants add to --tenants 0. It fails at 1 % and at 5 %.
+
 --check compares the counts with those that --record has written, and fails if one has risen by more than 5 % in each of
 three samples. A sample that other work or a slow disk has disturbed is marked, and may be 25 % higher. An aged load
 may be a further 25 % higher, since a checkpoint during its fill leaves one more sorted run for each scan to merge.
@@ -58,6 +61,8 @@ CHECKPOINT_SECONDS = 6
 RISE_MAX, DISTURBED_RISE_MAX = 0.05, 0.25
 AGED_RISE_MAX = 0.25
 SAMPLES = 3
+OVERHEAD_SAMPLES, OVERHEAD_TENANTS = 5, 1000
+UNLIMITED_RISE_MAX, TENANTS_RISE_MAX = 0.01, 0.05
 # Members that get less of a core wait for other work or a slow disk, and their timers add to the counts.
 UNDISTURBED_CORES_MIN = 0.7
 
@@ -302,6 +307,33 @@ def has_risen(recorded: int, samples: Iterable[Sample]) -> bool:
     return all(it.instructions > recorded * (1 + (DISTURBED_RISE_MAX if it.is_disturbed else RISE_MAX)) for it in samples)
 
 
+def prepare(program: Path, tenants: int | None, stack: ExitStack) -> tuple[Cluster, Clients]:
+    """A filled cluster that counts instructions, and its clients."""
+    cluster = Cluster(program, stack)
+    clients = Clients(cluster.connections)
+    if tenants is not None:
+        clients.add_tenants(tenants)
+    clients.fill()
+    cluster.tell_callgrind("instrumentation", "on")
+    print(f"{'instructions per':<17}{'all three':>10}{'leader':>10}{'follower':>10}{'cores':>7}")
+    return cluster, clients
+
+
+def report_overhead(program: Path, before: Path) -> None:
+    def put(build: Path, tenants: int | None) -> int:
+        print(f"{build}, " + ("without a login" if tenants is None else f"--tenants {tenants}"))
+        with ExitStack() as stack:
+            cluster, clients = prepare(build, tenants, stack)
+            return statistics.median_low(sample(cluster, clients, "put", 0, None).instructions for _ in range(OVERHEAD_SAMPLES))
+
+    rows = [("without limits, against the earlier build", put(before, None), put(program, None), UNLIMITED_RISE_MAX),
+            (f"with {OVERHEAD_TENANTS:,} tenants, against none", put(program, 0), put(program, OVERHEAD_TENANTS), TENANTS_RISE_MAX)]
+    for what, base, count, rise_max in rows:
+        print(f"a put {what}: {base:,} to {count:,}, {count / base - 1:+.1%} (must be under {rise_max:.0%})")
+    if any(count >= base * (1 + rise_max) for _, base, count, rise_max in rows):
+        sys.exit("a put has risen too much: find the cause with --top")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path)
@@ -312,6 +344,7 @@ def main() -> None:
     baseline = parser.add_mutually_exclusive_group()
     baseline.add_argument("--record", type=Path, metavar="FILE", help="write the counts there")
     baseline.add_argument("--check", type=Path, metavar="FILE", help="fail if a count has risen above that file's")
+    baseline.add_argument("--overhead", type=Path, metavar="BEFORE", help="compare a put with that build's, and with tenants")
     options = parser.parse_args()
     if unknown := set(options.loads) - set(LOADS):
         parser.error(f"unknown load {min(unknown)}: choose from {', '.join(LOADS)}")
@@ -319,16 +352,15 @@ def main() -> None:
         parser.error("valgrind is missing: install it")
     if options.loads and (options.record or options.check):
         parser.error("--record and --check run all loads, since each leaves its data to the next")
+    if options.overhead:
+        if options.loads or options.tenants is not None:
+            parser.error("--overhead chooses its own load and tenants")
+        report_overhead(options.program, options.overhead)
+        return
     counts: dict[str, int] = json.loads(options.check.read_text()) if options.check else {}
     risen = []
     with ExitStack() as stack:
-        cluster = Cluster(options.program, stack)
-        clients = Clients(cluster.connections)
-        if options.tenants is not None:
-            clients.add_tenants(options.tenants)
-        clients.fill()
-        cluster.tell_callgrind("instrumentation", "on")
-        print(f"{'instructions per':<17}{'all three':>10}{'leader':>10}{'follower':>10}{'cores':>7}")
+        cluster, clients = prepare(options.program, options.tenants, stack)
         for name in LOADS:
             if options.loads and name not in options.loads:
                 continue
