@@ -6,7 +6,7 @@ import { act } from "./actions.mjs";
 
 const TENANT = "<b>ann</b>";
 const PREFIX = "/<i>ann</i>/";
-const BYTES = "Bytes, with history";
+const BYTES = "Bytes of live keys";
 
 async function addUsers(demo) {
   for (const name of [TENANT, "operator"]) await demo.call("auth/user/add", { name, password: name });
@@ -43,7 +43,7 @@ async function setLimits(tab, demo) {
   await assert.rejects(demo.put(`${PREFIX}b`, ""), /database space exceeded/);
   await tab.open("alarms");
   await tab.follow("See the tenants' quotas");
-  await tab.seeRow("Quotas", /ann.* 100 % full 300 B of 1.18 MiB 200 B 100 B 1 of 1 1 /);
+  await tab.seeRow("Quotas", /ann.* 100 % full 200 B of 1.18 MiB 200 B 100 B 1 of 1 1 /);
   await tab.seeRow("Rates", /^<b>ann<\/b> 900 1 MiB /);
   await tab.audit("tenants");
 }

@@ -115,11 +115,14 @@ tests:
         eval_time: 30m
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
 
-  # History counts with live data, and either limit is enough.
+  # With its history, a prefix may take twice its quota. Any limit is enough.
   - interval: 1m
     input_series:
       - {series: 'quorate_quota_live_bytes{job="quorate",instance="0",prefix="/bytes/"}', values: 50x40}
-      - {series: 'quorate_quota_history_bytes{job="quorate",instance="0",prefix="/bytes/"}', values: 40x40}
+      - {series: 'quorate_quota_history_bytes{job="quorate",instance="0",prefix="/bytes/"}', values: 120x40}
+      - {series: 'quorate_quota_live_bytes{job="quorate",instance="0",prefix="/live/"}', values: 90x40}
+      - {series: 'quorate_quota_history_bytes{job="quorate",instance="0",prefix="/live/"}', values: 0x40}
+      - {series: 'quorate_quota_limit_bytes{job="quorate",instance="0",prefix="/live/"}', values: 100x40}
       - {series: 'quorate_quota_limit_bytes{job="quorate",instance="0",prefix="/bytes/"}', values: 100x40}
       - {series: 'quorate_quota_keys{job="quorate",instance="0",prefix="/bytes/"}', values: 1x40}
       - {series: 'quorate_quota_limit_keys{job="quorate",instance="0",prefix="/bytes/"}', values: 10x40}
@@ -129,13 +132,13 @@ tests:
       - {series: 'quorate_quota_keys{job="quorate",instance="0",prefix="/keys/"}', values: 9x40}
       - {series: 'quorate_quota_limit_keys{job="quorate",instance="0",prefix="/keys/"}', values: 10x40}
       - {series: 'quorate_quota_live_bytes{job="quorate",instance="0",prefix="/good/"}', values: 40x40}
-      - {series: 'quorate_quota_history_bytes{job="quorate",instance="0",prefix="/good/"}', values: 30x40}
+      - {series: 'quorate_quota_history_bytes{job="quorate",instance="0",prefix="/good/"}', values: 110x40}
       - {series: 'quorate_quota_limit_bytes{job="quorate",instance="0",prefix="/good/"}', values: 100x40}
       - {series: 'quorate_quota_keys{job="quorate",instance="0",prefix="/good/"}', values: 900x40}
     promql_expr_test:
       - expr: count by (prefix) (ALERTS{alertname="QuorateTenantNearQuota", alertstate="firing"})
         eval_time: 30m
-        exp_samples: [{labels: '{prefix="/bytes/"}', value: 1}, {labels: '{prefix="/keys/"}', value: 1}]
+        exp_samples: [{labels: '{prefix="/bytes/"}', value: 1}, {labels: '{prefix="/keys/"}', value: 1}, {labels: '{prefix="/live/"}', value: 1}]
 
   - interval: 1m
     input_series:

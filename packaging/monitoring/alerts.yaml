@@ -125,15 +125,16 @@ groups:
       - alert: QuorateTenantNearQuota
         expr: |
           max by (job, prefix) (
-            (quorate_quota_live_bytes{job=~".*quorate.*"} + quorate_quota_history_bytes{job=~".*quorate.*"})
-              / quorate_quota_limit_bytes{job=~".*quorate.*"} > 0.8
+            quorate_quota_live_bytes{job=~".*quorate.*"} / quorate_quota_limit_bytes{job=~".*quorate.*"} > 0.8
+            or (quorate_quota_live_bytes{job=~".*quorate.*"} + quorate_quota_history_bytes{job=~".*quorate.*"})
+              / (2 * quorate_quota_limit_bytes{job=~".*quorate.*"}) > 0.8
             or quorate_quota_keys{job=~".*quorate.*"} / quorate_quota_limit_keys{job=~".*quorate.*"} > 0.8
           )
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The prefix {{ $labels.prefix }} of {{ $labels.job }} uses over 80% of its quota"
-          description: At 100% its puts are refused. Delete keys and compact, or raise it with quorate ctl quota set PREFIX.
+          description: At 100% its puts are refused. Delete keys, compact its history, or raise it with quorate ctl quota set PREFIX.
 
       - alert: QuorateOutOfQuota
         expr: max without (server_id) (etcd_debugging_server_alarms{job=~".*quorate.*", alarm_type="NOSPACE"}) == 1

@@ -52,17 +52,18 @@ func (t *tenant) leasedKeys(root *clientv3.Client, revision int64) int64 {
 	return must(root.Get(context.Background(), t.prefix+"leased/", options...)).Count
 }
 
-// exhaust leaves roomBytes of the quota free, and writes until that is refused.
-func (t *tenant) exhaust(write func(number int) error) (before, after usage) {
+// exhaust leaves `room` bytes of the quota free, and writes until that is refused.
+func (t *tenant) exhaust(room int64, write func(number int) error) (before, after usage) {
 	before = t.usage()
-	t.store.ctl("quota", "set", t.prefix, "--bytes", fmt.Sprint(before.Live+before.History+roomBytes))
-	for written := 0; ; {
-		switch err := write(written); {
+	quota := max(before.Live, before.History) + room
+	t.store.ctl("quota", "set", t.prefix, "--bytes", fmt.Sprint(quota))
+	for written := int64(0); ; {
+		switch err := write(int(written)); {
 		case err == nil:
 			written++
-			check(written*configMapBytes <= roomBytes, "%d writes have passed the quota", written)
+			check(written*configMapBytes <= 2*quota, "%d writes have passed the quota", written)
 		case says(err, rpctypes.ErrNoSpace):
-			check(written*configMapBytes > roomBytes/2, "only %d writes have fitted the quota", written)
+			check(written*configMapBytes > room/2, "only %d writes have fitted the quota", written)
 			fmt.Printf("after %d writes the noisy tenant gets: %v\n", written, err)
 			return before, t.usage()
 		default:
@@ -78,16 +79,16 @@ func (t *tenant) create(name string, bytes int) error {
 
 // fill fills the quota with live keys.
 func (t *tenant) fill() {
-	t.exhaust(func(number int) error { return t.create(fmt.Sprint("filler-", number), configMapBytes) })
+	t.exhaust(roomBytes, func(number int) error { return t.create(fmt.Sprint("filler-", number), configMapBytes) })
 }
 
-// rewrite fills the quota with the history of one key.
+// rewrite fills the room for old versions with the history of one key.
 func (t *tenant) rewrite() {
-	before, after := t.exhaust(func(number int) error {
+	before, after := t.exhaust(2*configMapBytes, func(number int) error {
 		_, err := t.api.text("PUT", configMapsPath+"/filler-0", configMap("filler-0", number, configMapBytes))
 		return err
 	})
-	check(after.History > before.History+roomBytes/2, "rewriting has not filled the history: %+v, then %+v", before, after)
+	check(after.Live+after.History > 2*(after.Quota.BytesMax-configMapBytes), "rewriting has not filled the history: %+v, then %+v", before, after)
 }
 
 // readAndDelete makes the calls that neither a full quota nor a flood of writes may stop.

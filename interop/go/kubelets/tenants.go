@@ -20,7 +20,7 @@ import (
 const (
 	// requestsPerSecond is the noisy tenant's rate at each member.
 	requestsPerSecond = 50
-	// roomBytes is the free part of its quota, when it begins to fill that and to rewrite.
+	// roomBytes is the free part of its quota, when it begins to fill that.
 	roomBytes = 2 << 20
 	// The neighbour logs in this often, at rest and beside the wrong passwords.
 	logins = 5
@@ -169,7 +169,7 @@ func (t *tenant) usage() usage {
 	index := slices.IndexFunc(list.Quotas, func(u usage) bool { return string(u.Quota.Prefix) == t.prefix })
 	check(index >= 0, "%s has no quota", t.prefix)
 	u := list.Quotas[index]
-	check(u.Live+u.History <= u.Quota.BytesMax, "%s is above its quota: %+v", t.prefix, u)
+	check(u.Live <= u.Quota.BytesMax && u.Live+u.History <= 2*u.Quota.BytesMax, "%s is above its quota: %+v", t.prefix, u)
 	return u
 }
 

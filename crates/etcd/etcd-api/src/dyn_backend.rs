@@ -76,7 +76,7 @@ dyn_backend! {
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
-    fn has_rates() -> bool;
+    fn has_limits() -> bool;
     fn lease_count() -> usize;
     fn lease_count_of(user: &str) -> usize;
     fn alarms() -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError>;

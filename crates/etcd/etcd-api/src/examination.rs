@@ -147,7 +147,8 @@ fn examine_tenants(tenants: &Tenants, report: &mut HealthReport) {
     if dormant.is_none() && !tenants.has_limits() {
         return;
     }
-    let mut low: Vec<_> = tenants.quotas().filter_map(|usage| tenant_quota(&usage)).collect();
+    let mut low: Vec<_> =
+        tenants.quotas().filter_map(|usage| tenant_quota(tenants, &usage)).collect();
     low.sort_by_key(|(percent, _)| std::cmp::Reverse(*percent));
     let fullest = low.into_iter().take(TENANT_FINDINGS_MAX);
     let findings = fullest.map(|(_, what)| TENANT_QUOTA_LOW.finding(Warning, what));
@@ -155,17 +156,22 @@ fn examine_tenants(tenants: &Tenants, report: &mut HealthReport) {
 }
 
 /// The share in percent and its description, for a prefix that is close to one of its limits.
-fn tenant_quota(usage: &QuotaUsage) -> Option<(u64, String)> {
+fn tenant_quota(tenants: &Tenants, usage: &QuotaUsage) -> Option<(u64, String)> {
     let quota = usage.quota.as_ref()?;
     let share = |used: u64, most: u64| used.saturating_mul(100).checked_div(most).unwrap_or(0);
-    let of_bytes = share(usage.live_bytes + usage.history_bytes, quota.bytes_max);
+    let QuotaUsage { live_bytes, history_bytes, .. } = *usage;
+    let all_bytes_max = tenants.bytes_max_with_history(quota.bytes_max);
+    let of_live = share(live_bytes, quota.bytes_max);
+    let of_bytes = of_live.max(share(live_bytes + history_bytes, all_bytes_max));
     let of_keys = share(usage.keys, quota.keys_max);
     let percent = Some(of_bytes.max(of_keys)).filter(|it| *it >= QUOTA_LOW_PERCENT)?;
     let prefix = quota.prefix.escape_ascii();
     let what = if of_keys > of_bytes {
         format!("The prefix {prefix} has {} of its {} keys.", usage.keys, quota.keys_max)
+    } else if of_live == of_bytes {
+        format!("The prefix {prefix} takes {of_live} % of its quota with its live keys.")
     } else {
-        let history = share(usage.history_bytes, quota.bytes_max);
+        let history = share(history_bytes, all_bytes_max);
         format!(
             "The prefix {prefix} takes {of_bytes} % of its quota, its history alone {history} %."
         )
@@ -201,7 +207,8 @@ mod tests {
                 keys_max: 10,
             };
             let usage = QuotaUsage { live_bytes, history_bytes, keys, ..QuotaUsage::default() };
-            tenant_quota(&QuotaUsage { quota: Some(quota), ..usage }).map(|(percent, _)| percent)
+            tenant_quota(&Tenants::default(), &QuotaUsage { quota: Some(quota), ..usage })
+                .map(|(percent, _)| percent)
         };
         let found = [percent(400, 399, 7), percent(400, 400, 7), percent(0, 0, 9)];
         assert_eq!(found, [None, Some(80), Some(90)]);

@@ -389,13 +389,13 @@ fn published(
     let level = store.feature_level().into();
     let reader = store.reader();
     let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
-    let has_rates = reader.auth().tenants().paces().next().is_some().into();
+    let has_limits = reader.auth().tenants().has_limits().into();
     Ok(Published {
         reader: NewestReader::new(reader),
         sizes,
         level,
         quota_bytes,
-        has_rates,
+        has_limits,
         takes_rows,
     })
 }

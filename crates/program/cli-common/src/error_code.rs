@@ -117,7 +117,7 @@ const CODES: &[ErrorCode] = &[
         name: "out-of-quota",
         page: include_str!("../errors/out-of-quota.md"),
         signs: &["database space exceeded"],
-        help: "delete keys and compact the history, or raise the quota: see quorate ctl quota list for a prefix's, and quorate ctl settings for the cluster's",
+        help: "if quorate ctl quota list shows your prefix full, delete some of its keys. Old versions need an operator, who compacts the history or raises the quota: see quorate ctl settings for the cluster's",
     },
     ErrorCode {
         name: "members-differ",

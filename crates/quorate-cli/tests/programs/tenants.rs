@@ -17,7 +17,7 @@ fn assert_refused(endpoint: &str, line: &str, why: &str) {
 
 /// Waits until the member has counted `/ann/`, which no write has made it do.
 fn wait_for_usage(endpoint: &str) {
-    let expected = "/ann/ 71 B 71 B 200 B 1 5 ";
+    let expected = "/ann/ 71 B 71 B 100 B 1 5 ";
     wait_for(|| {
         let shown = run(endpoint, "--user=ann:pw quota list")?;
         let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -46,7 +46,7 @@ fn limits_and_built_in_roles_outlast_a_restart_and_a_restore() {
         "user add ops:pw",
         "user grant-role ops builtin:backup",
         "user grant-role ops builtin:maintenance",
-        "quota set /ann/ --bytes 200",
+        "quota set /ann/ --bytes 100",
         "quota set /ann/ --keys 5",
         "quota rate ann --requests 1000",
         "auth enable",

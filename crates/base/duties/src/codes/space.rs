@@ -15,7 +15,7 @@ crate::finding_codes! {
 
     TENANT_QUOTA_LOW = "tenant-quota-low",
         "A prefix takes most of its quota. At 100 % its puts are refused; its reads and deletions, and all other prefixes, continue.",
-        "`quorate ctl quota list` shows live data and history. Deleted and overwritten versions count until they are compacted: run `quorate ctl compaction REVISION`, or shorten the retention. `quorate ctl quota set PREFIX` raises the quota.";
+        "`quorate ctl quota list` shows live data and history. Deleting keys makes room for live data at once. With its deleted and overwritten versions, a prefix may take twice its quota, or the quota itself below feature level 8. To free those, run `quorate ctl compaction REVISION` or shorten the retention. `quorate ctl quota set PREFIX` raises the quota.";
 
     TENANT_LIMITS_DORMANT = "tenant-limits-dormant",
         "The data was restored from a cluster with quotas, rates or built-in roles. They have no effect below feature level 7, or with --consensus bft.",

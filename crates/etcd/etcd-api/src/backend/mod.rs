@@ -14,7 +14,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply, Requester,
-    auth::{Caller, Privilege, ROOT},
+    auth::{Caller, Privilege, ROOT, WriteCharge},
 };
 use quorate_etcd_proto::{
     etcdserverpb::Member,
@@ -23,7 +23,7 @@ use quorate_etcd_proto::{
 use quorate_rpc::admission::Permit;
 
 pub use self::error::{MembersError, ServerError};
-use crate::{open_views::OpenViews, trace::SpanParent, watches::Watches};
+use crate::{open_views::OpenViews, tikv::rate_clock_ns, trace::SpanParent, watches::Watches};
 
 /// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share
 /// one server.
@@ -92,9 +92,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         }
     }
 
-    /// Whether any user has a rate. Every call with a user asks, so a server makes it cheap.
-    fn has_rates(&self) -> bool {
-        self.reader().auth().tenants().paces().next().is_some()
+    /// Whether any quota or rate is in force. Every write asks, so a server makes it cheap.
+    fn has_limits(&self) -> bool {
+        self.reader().auth().tenants().has_limits()
     }
 
     /// As [`Backend::confirm_root`], for work that a built-in role allows too.
@@ -371,6 +371,7 @@ pub struct Admitted {
     pub(crate) _heavy: Vec<Permit>,
     pub(crate) reply_bytes_max: usize,
     pub(crate) kept_bytes: u64,
+    pub(crate) charge: Option<WriteCharge>,
     pub(crate) trace: Option<Arc<SpanParent>>,
     pub(crate) address: Option<std::net::SocketAddr>,
     /// The name in the connection's certificate, unless the command names its caller.
@@ -386,6 +387,15 @@ impl Admitted {
             (None, _) => ("", false),
         };
         Requester { time_ms, user, is_certificate, address: self.address, is_expiry: false }
+    }
+
+    /// Charges its user's rate with the [bytes](quorate_etcd_kv::ApplyOutput::stored_bytes) that
+    /// the command has stored. The backend calls it once, after apply and before the answer, so a
+    /// client that has left pays too.
+    pub fn settle(&self, stored_bytes: usize) {
+        if let Some(charge) = &self.charge {
+            charge.settle(rate_clock_ns, stored_bytes);
+        }
     }
 
     /// The span of its call, if that is sampled.

@@ -191,8 +191,8 @@ impl Front {
         Ok(())
     }
 
-    /// Returns the newest local state, if the caller passes the check `wanted` in it. Each request
-    /// on a stream is a use of its token.
+    /// Returns the newest local state, if the caller passes the check `wanted` in it, and is no
+    /// deleted user. Each request on a stream is a use of its token.
     pub(crate) fn permitted(
         &self,
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
@@ -201,7 +201,9 @@ impl Front {
         if reader.auth().is_enabled() && !self.is_for_probe {
             let token = self.token.as_ref().filter(|_| self.reuses_token);
             let anew = token.map(|token| self.owner(&reader, token));
-            wanted(reader.access(anew.as_ref().or(self.caller.as_ref()))?)?;
+            let access = reader.access(anew.as_ref().or(self.caller.as_ref()))?;
+            wanted(access)?;
+            access.not_retired(self.user())?;
         }
         Ok(reader)
     }

@@ -15,7 +15,7 @@
 //! | File | Step |
 //! |---|---|
 //! | `gate`, `passwords`, `audit` | identifies the caller, checks its permissions, logs what it changes |
-//! | `rates` | holds a call to its user's rate |
+//! | `rates` | holds a call to its user's rate, and a put to its quota |
 //! | `layers` | asks the optional features around a request for keys |
 //! | `freshness` | bounds the age of what a serializable read sees |
 //! | `answers`, `lookups`, `stream_work` | admits a read: of keys, of anything else, for a stream |
@@ -299,8 +299,8 @@ impl Front {
         // The state machine checks the permission again, and its decision counts. This check keeps
         // an unauthorized caller from using log space, and from learning anything from a command's
         // cost.
-        self.permit_stored(&command, |access, command| access.command(command)).await?;
-        self.pace_proposal(&command, bytes)?;
+        self.permit_stored(&command, |access, command| access.proposal(command)).await?;
+        let mut charge = self.hold_to_limits(&command, bytes).await?;
         // With sites, another cluster may own the keys and execute the write.
         let ticket = match self.route(&command).await? {
             WriteRoute::Here(ticket) => ticket,
@@ -323,11 +323,12 @@ impl Front {
             if quorate_etcd_kv::is_costly(&command) {
                 costly = Box::pin(self.admit_costly(&command)).await?;
                 permit = costly.answer.take();
+                charge = rates::charge_kept(charge, costly.cost.kept_bytes)?;
             }
             // This permit bounds the memory of all proposals in flight.
             let weight = PROPOSAL_BYTES + bytes as u64 + costly.cost.kept_bytes;
             let permit = self.admission.proposals.acquire(self.client, weight)?.await;
-            Ok(self.admitted(permit, costly))
+            Ok(Admitted { charge, ..self.admitted(permit, costly) })
         };
         let timer = self.metrics.time_request(command.name());
         let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
@@ -363,6 +364,7 @@ impl Front {
             _heavy: heavy,
             reply_bytes_max,
             kept_bytes: cost.kept_bytes,
+            charge: None,
             trace: self.trace.clone(),
         }
     }

@@ -1,11 +1,14 @@
-//! Holds each call to the rate of its user.
+//! Holds each call to the rate of its user, and keeps the puts of a full prefix out of the log.
+//!
+//! A call counts as a request when its message has arrived. Its bytes count for each command that
+//! it proposes, whichever method that is: see [`WriteCharge`].
 
 use std::any::Any;
 
 use quorate_calls::Rate;
 use quorate_etcd_kv::{
-    Command,
-    auth::{Caller, Demand, Pace},
+    Command, Reader, RequestError,
+    auth::{Demand, WriteCharge},
     check,
 };
 use quorate_etcd_proto::etcdserverpb::TxnRequest;
@@ -14,54 +17,77 @@ use super::Front;
 use crate::{backend::ServerError, tikv::rate_clock_ns};
 
 impl Front {
-    /// Counts a call whose `message` has `bytes`, or refuses it if its user is above its rate.
+    /// Counts a call with this `message`, or refuses it if its user is above its rate.
     #[inline]
-    pub(crate) fn pace(
-        &self,
-        rate: Rate,
-        message: &dyn Any,
-        bytes: usize,
-    ) -> Result<(), ServerError> {
-        let Some(caller) = self.caller.as_ref().filter(|_| rate != Rate::Exempt) else {
-            return Ok(());
-        };
-        self.pace_caller(caller, |pace, now_ns| {
-            let txn = message.downcast_ref::<TxnRequest>();
-            let writes = rate == Rate::Write || txn.is_some_and(check::takes_space);
-            pace.admit(now_ns, if writes { Demand::Write(bytes as u64) } else { Demand::Request })
-        })
-    }
-
-    /// Counts the `bytes` that `command` is about to add to the log, unless they were counted as a
-    /// write. Changes of users are free, since they are the way to change a rate.
-    #[inline]
-    pub(super) fn pace_proposal(&self, command: &Command, bytes: usize) -> Result<(), ServerError> {
-        if self.caller.is_none() || command.takes_space() || matches!(command, Command::Auth(_)) {
-            return Ok(());
-        }
-        self.pace_logged(bytes)
-    }
-
-    /// Counts `bytes` that enter the log and are not counted as a write.
-    pub(crate) fn pace_logged(&self, bytes: usize) -> Result<(), ServerError> {
-        let Some(caller) = &self.caller else { return Ok(()) };
-        self.pace_caller(caller, |pace, now_ns| pace.admit_logged(now_ns, bytes as u64))
-    }
-
-    fn pace_caller(
-        &self,
-        caller: &Caller,
-        admit: impl FnOnce(&Pace, u64) -> bool,
-    ) -> Result<(), ServerError> {
-        if !self.backend.has_rates() {
-            return Ok(());
-        }
+    pub(crate) fn pace(&self, rate: Rate, message: &dyn Any) -> Result<(), ServerError> {
+        let is_paced = rate != Rate::Exempt && self.caller.is_some() && self.backend.has_limits();
+        let Some(caller) = self.caller.as_ref().filter(|_| is_paced) else { return Ok(()) };
         let reader = self.backend.reader();
-        let Some(pace) = reader.auth().tenants().pace(&caller.user) else { return Ok(()) };
-        // The holder of a token that has ended must not use up the rate of its former user.
-        if !caller.is_certified() && reader.access(Some(caller)).is_err() {
+        let Some(pace) = reader.auth().pace_of(caller) else { return Ok(()) };
+        let writes = rate == Rate::Write
+            || message.downcast_ref::<TxnRequest>().is_some_and(check::takes_space);
+        let demand = if writes { Demand::Write(0) } else { Demand::Request };
+        if pace.admit(rate_clock_ns(), demand) { Ok(()) } else { Err(ServerError::TooManyRequests) }
+    }
+
+    /// Refuses a permitted command of `bytes` that a quota or the caller's rate does not allow, and
+    /// otherwise charges it to that rate.
+    pub(super) async fn hold_to_limits(
+        &self,
+        command: &Command,
+        bytes: usize,
+    ) -> Result<Option<WriteCharge>, ServerError> {
+        if !self.backend.has_limits() {
+            return Ok(None);
+        }
+        {
+            let reader = self.backend.reader();
+            if !reader.may_exceed_quota(command) {
+                return self.charge(&reader, command, bytes);
+            }
+        }
+        Box::pin(self.refuse_if_full(command)).await?;
+        self.charge(&self.backend.reader(), command, bytes)
+    }
+
+    /// Changes of users are free, since they are the way to change a rate.
+    fn charge(
+        &self,
+        reader: &Reader,
+        command: &Command,
+        bytes: usize,
+    ) -> Result<Option<WriteCharge>, ServerError> {
+        let caller = self.caller.as_ref().filter(|_| !matches!(command, Command::Auth(_)));
+        let Some(pace) = caller.and_then(|it| reader.auth().pace_of(it)) else { return Ok(None) };
+        let charge = pace.charge(rate_clock_ns(), bytes, command.takes_space());
+        charge.map(Some).ok_or(ServerError::TooManyRequests)
+    }
+
+    /// A refusal is a read of the prefix's usage, and must be as linearizable as one by apply.
+    async fn refuse_if_full(&self, command: &Command) -> Result<(), ServerError> {
+        let exceeds =
+            |front: &Self, command: &Command| front.backend.reader().exceeds_quota(command);
+        // With sites, another cluster may execute the command.
+        if self.site_layer()?.is_some() || !self.look_up(command, exceeds).await?? {
             return Ok(());
         }
-        if admit(pace, rate_clock_ns()) { Ok(()) } else { Err(ServerError::TooManyRequests) }
+        self.backend.read_barrier().await?;
+        if !self.look_up(command, exceeds).await?? {
+            return Ok(());
+        }
+        self.backend.reader().count_quota_refusal(command);
+        Err(RequestError::NoSpace.into())
     }
+}
+
+/// Adds the `kept_bytes` of old values that a command is expected to write again to its charge.
+pub(super) fn charge_kept(
+    charge: Option<WriteCharge>,
+    kept_bytes: u64,
+) -> Result<Option<WriteCharge>, ServerError> {
+    if kept_bytes == 0 {
+        return Ok(charge);
+    }
+    let add = |it: WriteCharge| it.with_estimate(rate_clock_ns(), kept_bytes);
+    charge.map(|it| add(it).ok_or(ServerError::TooManyRequests)).transpose()
 }

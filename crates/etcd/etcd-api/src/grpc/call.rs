@@ -376,7 +376,7 @@ impl EtcdCall<'_, '_> {
             noting_waits.await?
         };
         sampled::describe(front, timed, &message);
-        front.pace(method.rules().rate, &message, timed.bytes)?;
+        front.pace(method.rules().rate, &message)?;
         has_waited &= !injected!(front.backend.makes(HandlerBug::CheckedAtHeadersOnly));
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(method)).await?;

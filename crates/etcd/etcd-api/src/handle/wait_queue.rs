@@ -97,8 +97,6 @@ impl WaitQueue {
             success: vec![put.clone()],
             failure: vec![operation(Request::RequestRange(get)), put],
         };
-        // The call was counted with its name once, and this has it four times.
-        front.pace_logged(prost::Message::encoded_len(&txn))?;
         let answer = kv::txn(front, txn).await?;
         let written = answer.header.map_or(0, |header| header.revision);
         let revision = first_pair(&answer).map_or(written, |own| own.create_revision);

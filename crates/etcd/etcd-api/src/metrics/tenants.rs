@@ -19,7 +19,7 @@ const OF_PREFIXES: [Family<Quota, QuotaUsage>; 6] = [
     ("quorate_quota_keys", "Live keys of a prefix.", |_, usage| {
         usage.is_counted.then_some(usage.keys)
     }),
-    ("quorate_quota_limit_bytes", "The limit on a prefix's live keys and history.", |quota, _| {
+    ("quorate_quota_limit_bytes", "The limit on the bytes of a prefix's live keys.", |quota, _| {
         limit(quota.bytes_max)
     }),
     ("quorate_quota_limit_keys", "The limit on a prefix's live keys.", |quota, _| {
@@ -34,7 +34,7 @@ const OF_USERS: [Family<Rate, RateUsage>; 5] = [
     ("quorate_rate_requests_total", "Requests admitted under a user's rate.", |_, usage| {
         Some(usage.requests)
     }),
-    ("quorate_rate_written_bytes_total", "Bytes of the writes among them.", |_, usage| {
+    ("quorate_rate_written_bytes_total", "Bytes that they have cost in writes.", |_, usage| {
         Some(usage.written_bytes)
     }),
     ("quorate_rate_limit_requests", "A user's limit of requests per second.", |rate, _| {

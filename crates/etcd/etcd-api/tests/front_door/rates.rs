@@ -1,7 +1,12 @@
 //! The rates of users: what each method counts as, and which callers are charged.
 
-use quorate_calls::Rate as Counts;
-use quorate_etcd_api::backend::Backend;
+use std::sync::Arc;
+
+use quorate_calls::{Permission, Rate as Counts};
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    handle::lease::KeepAlives,
+};
 use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{
     Command, FEATURE_LEVEL_TENANTS,
@@ -12,11 +17,12 @@ use quorate_etcd_proto::{
     etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion},
     inspect::{Rate, RateUsage},
 };
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Code;
 
 use crate::{
     auth::{KEY, as_root, home, log_in, refusal},
-    callers::{ANN, BOB, call, error_of, front, grant, member_at},
+    callers::{ANN, BOB, DENIED, Encoded, call, error_of, front, front_of, grant, member_at},
     server::{Memory, assert_refused},
 };
 
@@ -60,7 +66,8 @@ async fn every_method_counts_against_its_users_rate_as_declared() {
             let error = error_of(call(&front(&server), ANN, *method, &())).await;
             assert_eq!(error == TOO_MANY, is_refused, "{method:?} counts {counts:?}: {error}");
             let admitted = u64::from(!is_refused && counts != Counts::Exempt);
-            assert_eq!(usage(&server, ANN), [1 + admitted, 1, is_refused.into()], "{method:?}");
+            let [requests, _, refused] = usage(&server, ANN);
+            assert_eq!([requests, refused], [1 + admitted, is_refused.into()], "{method:?}");
             assert!(!is_refused || server.reader().applied() == applied, "{method:?} wrote");
         }
     }
@@ -77,7 +84,7 @@ async fn user_above_its_rate_keeps_its_sessions_and_delays_no_other_user() {
     for user in [BOB, ROOT] {
         call(&front, user, Method::Put, &put("bob/key")).await.unwrap();
     }
-    assert_eq!(usage(&server, BOB), [1, 9, 0]);
+    assert_eq!(usage(&server, BOB), [1, 11, 0]);
 
     as_root(&server, Command::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 600 }));
     let mut renewals = call(&front, ANN, Method::LeaseKeepAlive, &1_i64).await.unwrap();
@@ -129,13 +136,110 @@ async fn no_method_fills_the_log_beyond_the_rate_of_bytes() {
 }
 
 #[tokio::test]
-async fn lock_pays_for_every_copy_of_its_name() {
+async fn call_costs_what_it_stored_and_at_least_its_log_entries() {
     let server = member_at(FEATURE_LEVEL_TENANTS);
-    grant(&server, ANN, ROOT);
-    set_rate(&server, ANN, 0, 1 << 20);
-    assert!(server.reader().auth().tenants().pace(ANN).unwrap().admit_logged(u64::MAX / 2, 1));
-    let named = pb::PutRequest { key: "name".into(), ..Default::default() };
-    assert_eq!(error_of(call(&front(&server), ANN, Method::Lock, &named)).await, TOO_MANY);
+    set_rate(&server, ANN, 0, 1 << 30);
+    let front = front(&server);
+    let long = |letter: &str| bytes::Bytes::from(format!("ann/{}", letter.repeat(996)));
+    let put = pb::PutRequest { key: "ann/k".into(), value: long("v"), ..Default::default() };
+    let kept = pb::PutRequest { key: "ann/k".into(), ignore_value: true, ..Default::default() };
+    let ops = |put: &pb::PutRequest| {
+        vec![pb::RequestOp { request: Some(Request::RequestPut(put.clone())) }]
+    };
+    let txn = |success, failure| Encoded::of(&pb::TxnRequest { compare: vec![], success, failure });
+    // A lock's request has its name where a put has its key.
+    let lock = pb::PutRequest { key: long("l"), ..Default::default() };
+    let all =
+        pb::DeleteRangeRequest { key: "ann/".into(), range_end: "ann0".into(), prev_kv: false };
+    for (method, message, thousands) in [
+        (Method::Put, Encoded::of(&put), 1),
+        (Method::Put, Encoded::of(&kept), 1),
+        (Method::Txn, txn(ops(&kept), vec![]), 1),
+        (Method::Txn, txn(vec![], ops(&kept)), 0),
+        (Method::Txn, txn(vec![], ops(&put)), 1),
+        (Method::Lock, Encoded::of(&lock), 4),
+        (Method::DeleteRange, Encoded::of(&all), 1),
+    ] {
+        let [_, before, _] = usage(&server, ANN);
+        call(&front, ANN, method, &message).await.unwrap();
+        let [_, after, _] = usage(&server, ANN);
+        assert_eq!((after - before) / 1_000, thousands, "{method:?}");
+    }
+}
+
+#[tokio::test]
+async fn put_that_keeps_a_value_pays_for_it_before_it_is_applied() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    let put = pb::PutRequest { key: "ann/k".into(), ..Default::default() };
+    as_root(
+        &server,
+        Command::Put(pb::PutRequest { value: vec![0; 100_000].into(), ..put.clone() }),
+    );
+    set_rate(&server, ANN, 0, 20);
+    let front = front(&server);
+    server.keep_proposals(true);
+    let mut kept =
+        call(&front, ANN, Method::Put, &pb::PutRequest { ignore_value: true, ..put.clone() });
+    assert!(futures_util::poll!(&mut kept).is_pending());
+    server.keep_proposals(false);
+    assert_eq!(error_of(call(&front, ANN, Method::Put, &put)).await, TOO_MANY);
+}
+
+fn delete_user(server: &Memory, name: &str) {
+    as_root(server, server.reader().auth().proposed_form(AuthChange::UserDelete(name.into())));
+}
+
+#[tokio::test]
+async fn deleted_user_is_refused_by_every_method_that_needs_a_user() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    set_rate(&server, ANN, 1, 0);
+    delete_user(&server, ANN);
+    let front = front(&server);
+    let applied = server.reader().applied();
+    // A watch and a renewal report their refusal in the stream.
+    let has_stream = |it: &Method| it.is_request_stream() || *it == Method::Observe;
+    let needs_user = |it: &&Method| it.rules().permission != Permission::Anybody;
+    for method in Method::ALL.iter().filter(needs_user).filter(|it| !has_stream(it)) {
+        assert_ne!(error_of(call(&front, ANN, *method, &())).await, "", "{method:?}");
+    }
+    assert_eq!(server.reader().applied(), applied);
+    assert_eq!(error_of(call(&front, ANN, Method::LeaseGrant, &600_i64)).await, DENIED);
+    as_root(&server, AuthChange::UserAdd(User { name: ANN.into(), ..User::default() }));
+    assert_eq!(error_of(call(&front, ANN, Method::LeaseGrant, &600_i64)).await, "");
+}
+
+#[tokio::test]
+async fn deleted_user_renews_no_lease_on_an_open_stream() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    as_root(&server, Command::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 600 }));
+    let (renew, requests) = tokio::sync::mpsc::channel(1);
+    let front = Arc::new(front_of(&front(&server), ANN));
+    let mut answers = KeepAlives::<_, ServerError>::new(&front, ReceiverStream::new(requests));
+    for is_user in [true, false] {
+        renew.send(Ok(pb::LeaseKeepAliveRequest { id: 1 })).await.unwrap();
+        assert_eq!(answers.next().await.unwrap().is_ok(), is_user);
+        if is_user {
+            delete_user(&server, ANN);
+        }
+    }
+}
+
+#[tokio::test]
+async fn name_that_was_never_a_user_writes_nothing_once_tenants_have_limits() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    let front = front(&server);
+    let stranger = |method| error_of(call(&front, "stranger", method, &()));
+    assert_eq!(stranger(Method::LeaseGrant).await, "", "as in etcd");
+    set_rate(&server, BOB, 1, 0);
+    for method in [Method::LeaseGrant, Method::LeaseRevoke, Method::Txn] {
+        let nested = pb::RequestOp { request: Some(Request::RequestTxn(<_>::default())) };
+        let txn = pb::TxnRequest { success: vec![nested], ..<_>::default() };
+        let message = if method == Method::Txn { Encoded::of(&txn) } else { Encoded::of(&1_i64) };
+        assert_eq!(error_of(call(&front, "stranger", method, &message)).await, DENIED);
+    }
+    for of_probes in [Method::Status, Method::MemberList, Method::Alarm] {
+        assert_eq!(stranger(of_probes).await, "");
+    }
 }
 
 #[tokio::test]

@@ -175,9 +175,11 @@ impl Memory {
         Ok(self.reader().access(caller)?.root()?)
     }
 
-    fn keeps(&self, admitted: Admitted) -> bool {
+    fn unless_kept(&self, admitted: Admitted) -> Option<Admitted> {
         let mut kept = self.0.proposals_kept.lock().unwrap();
-        kept.as_mut().map(|kept| kept.push(admitted)).is_some()
+        let Some(kept) = kept.as_mut() else { return Some(admitted) };
+        kept.push(admitted);
+        None
     }
 
     /// Applies `command` as soon as the next reader was taken: a change in the middle of whatever
@@ -228,19 +230,21 @@ impl Memory {
     }
 
     pub(crate) fn apply(&self, command: &Command) -> Result<Reply, ServerError> {
-        self.apply_telling(command, usize::MAX)
+        self.apply_admitted(command, None)
     }
 
-    fn apply_telling(
+    fn apply_admitted(
         &self,
         command: &Command,
-        reply_bytes_max: usize,
+        admitted: Option<&Admitted>,
     ) -> Result<Reply, ServerError> {
+        let reply_bytes_max = admitted.map_or(usize::MAX, Admitted::reply_bytes_max);
         let mut store = self.0.store.lock().unwrap();
         let index = store.applied().index + 1;
         let bytes = command.encode();
         let entry = Committed { index, term: TERM, command: Some(&bytes), reply_bytes_max };
         let mut output = store.apply(&[entry], Durability::Relaxed).unwrap();
+        admitted.inspect(|it| it.settle(output.stored_bytes[0]));
         while store.is_counting_usage() {
             store.count_usage_within(&mut Budget::unlimited()).unwrap();
         }
@@ -309,10 +313,9 @@ impl Backend for Memory {
     ) -> Result<Reply, ServerError> {
         let admitted = admit.await?;
         self.wait_for_quorum().await;
-        let reply_bytes_max = admitted.reply_bytes_max();
-        if self.keeps(admitted) {
+        let Some(admitted) = self.unless_kept(admitted) else {
             return std::future::pending().await;
-        }
+        };
         if self.0.proposal_gate.try_read().is_err() {
             drop(self.0.proposal_gate.read().await);
         }
@@ -320,7 +323,7 @@ impl Backend for Memory {
         if let Some(first) = self.0.before_next_write.lock().unwrap().take() {
             self.apply(&first)?;
         }
-        self.apply_telling(command, reply_bytes_max)
+        self.apply_admitted(command, Some(&admitted))
     }
 
     async fn read_barrier(&self) -> Result<(), ServerError> {

@@ -15,8 +15,8 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{
-    Applied, Command, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_TENANTS,
-    auth::{AuthChange, Privilege, ROOT},
+    Applied, Command, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_TENANTS,
+    auth::{AuthChange, Caller, Privilege, ROOT},
     transfer::Loader,
     watch::WatchLimits,
 };
@@ -75,6 +75,22 @@ async fn tenant_is_shown_only_its_own_limits() {
     for user in [ROOT, BOB] {
         assert_eq!(shown(user).await, "ann/ bob/x/ carl/ ann bob");
     }
+}
+
+#[tokio::test]
+async fn put_of_a_full_prefix_stays_out_of_the_log_unless_the_member_only_lags() {
+    let server = member_at(FEATURE_LEVEL_NET_QUOTAS);
+    as_root(&server, AuthChange::QuotaSet(quota("ann/", 0, 1)));
+    let front = front(&server);
+    assert_eq!([put(&front, ANN, 1).await, put(&front, ANN, 1).await], ["", ""]);
+    let applied = server.reader().applied();
+    assert_eq!(put(&front, ANN, 2).await, NO_SPACE);
+    assert_eq!(server.reader().applied(), applied);
+    assert_eq!(server.reader().auth().tenants().quota(b"ann/").unwrap().refused, 1);
+
+    let delete = pb::DeleteRangeRequest { key: "ann/1".into(), ..Default::default() };
+    server.lag_behind(Command::By(Caller::certified(ANN), Command::DeleteRange(delete).into()), 0);
+    assert_eq!(put(&front, ANN, 2).await, "");
 }
 
 #[tokio::test]
@@ -256,6 +272,18 @@ async fn prefixes_near_their_limits_are_findings_with_the_fullest_first() {
         "tenant-quota-low: The prefix ann/ takes 80 % of its quota, its history alone 40 %.",
     ];
     assert_eq!(findings(&server), expected);
+
+    as_root(&server, Command::RaiseLevel(FEATURE_LEVEL_NET_QUOTAS));
+    as_root(&server, AuthChange::QuotaRemove("bob/".into()));
+    assert_eq!(findings(&server), [""; 0]);
+    for (number, what) in [
+        (2, "takes 80 % of its quota with its live keys"),
+        (2, "takes 80 % of its quota with its live keys"),
+        (2, "takes 100 % of its quota, its history alone 60 %"),
+    ] {
+        assert_eq!(put(&front, ANN, number).await, "");
+        assert_eq!(findings(&server), [format!("tenant-quota-low: The prefix ann/ {what}.")]);
+    }
 }
 
 #[test]

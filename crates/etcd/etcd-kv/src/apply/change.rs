@@ -19,7 +19,7 @@ use crate::{
         index::{self, IndexRange, Scan},
         read_view::{self, ReadView},
     },
-    quotas::{self, Claim},
+    quotas,
     read::{
         point,
         range::{self, RangeWork},
@@ -91,8 +91,6 @@ pub(crate) struct Change<'r> {
     staged: &'r mut Staged,
     writer: &'r mut Writer,
     known: &'r mut Known,
-    /// The log index of its command.
-    index: u64,
     /// The revision before this change.
     begin: i64,
     compact_revision: i64,
@@ -100,8 +98,6 @@ pub(crate) struct Change<'r> {
     /// The bytes of keys that deletions of ranges and leases may still add to `made`.
     key_room: usize,
     reply: &'r mut ReplyRoom,
-    /// The key that a quota's check has looked up last, and its live version before this change.
-    checked: Option<(Bytes, Option<KeyMeta>)>,
     /// The command compares before it writes. Such keys are swapped again, usually under a watch
     /// that wants the previous value, so the first value that it puts is cached.
     pub(crate) is_swap: bool,
@@ -124,12 +120,10 @@ impl<'r> Change<'r> {
             staged,
             writer,
             known,
-            index: state.applied.index + 1,
             begin: state.revision,
             compact_revision: state.compact_revision,
             made: RevisionEvents::new(state.revision + 1, Vec::new()),
             reply,
-            checked: None,
             is_swap: false,
             operations: crate::Operations::default(),
         }
@@ -168,7 +162,7 @@ impl<'r> Change<'r> {
     }
 
     /// Checks a put against the stored state: first that its lease exists, then that the key exists
-    /// if a flag needs it, then that its quota has room.
+    /// if a flag needs it. Then it claims room in its quota; see [`Self::check_room`].
     pub(crate) fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
         if request.lease != 0 && lease::get(&*self.staged, request.lease)?.is_none() {
             return Err(RequestError::LeaseNotFound.into());
@@ -177,23 +171,29 @@ impl<'r> Change<'r> {
         if needs_key && self.live(&request.key)?.is_none() {
             return Err(RequestError::KeyNotFound.into());
         }
-        if self.known.accounts.is_enforcing { self.claim_room(request) } else { Ok(()) }
+        if self.known.accounts.is_enforcing() { self.claim_room(request) } else { Ok(()) }
     }
 
     fn claim_room(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
         let key = &request.key;
-        let Some(limits_keys) = self.known.accounts.limits_keys(key) else { return Ok(()) };
-        let mut old = None;
-        if limits_keys || request.ignore_value {
-            old = self.live(key)?;
-            self.checked = Some((key.clone(), old));
-        }
+        let needs_old = request.ignore_value || self.known.accounts.judges_each_put();
+        let old = if needs_old { self.live(key)? } else { None };
         let bytes = match old.filter(|_| request.ignore_value) {
             Some(old) => quotas::version_bytes(&*self.staged, key.len(), &old)?,
             None => quotas::put_bytes(key.len(), request.value.len()),
         };
-        let claim = Claim { index: self.index, keys: (limits_keys && old.is_none()).into(), bytes };
-        self.known.accounts.claim(&*self.staged, self.compact_revision, key, claim)
+        self.known.accounts.claim(&*self.staged, self.compact_revision, key, bytes, old.is_some())
+    }
+
+    /// Refuses a command whose net change exceeds a quota, after all of its puts are checked.
+    /// `written` gives the keys that it puts or deletes, and is called only near a limit.
+    #[inline]
+    pub(crate) fn check_room(
+        &self,
+        written: impl FnOnce() -> Vec<IndexRange>,
+    ) -> Result<(), ReadError> {
+        let accounts = &self.known.accounts;
+        if accounts.is_short() { accounts.judge(&*self.staged, &written()) } else { Ok(()) }
     }
 
     /// Counts a change of `key` against its quota. A put has a value of `value_bytes`.
@@ -212,10 +212,7 @@ impl<'r> Change<'r> {
 
     /// Applies a put. The request has been checked.
     pub(crate) fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
-        let old = match self.checked.take() {
-            Some((key, old)) if self.made.changes() == 0 && key == request.key => old,
-            Some(_) | None => self.live(&request.key)?,
-        };
+        let old = self.live(&request.key)?;
         let returns_prev_kv = request.prev_kv && self.reply.is_awaited();
         let old_pair = match old {
             Some(meta) if returns_prev_kv || request.ignore_value => {
@@ -375,6 +372,7 @@ impl<'r> Change<'r> {
             let number = |key: &[u8], old: &KeyMeta| {
                 let rev = behind(first, &deletions);
                 deletions.push(key, &mut self.key_room);
+                self.known.stored_bytes += key.len();
                 if !self.known.accounts.is_empty() {
                     self.known.accounts.changed(&*self.staged, key, rev.main, Some(old), None)?;
                 }
@@ -471,7 +469,8 @@ impl<'r> Change<'r> {
     /// Writes a change that replaces the live version `old`. Returns the value of that, if it was
     /// cached. A put's size is filled in here.
     fn write(&mut self, pair: &KeyValue, mut meta: KeyMeta, old: Option<KeyMeta>) -> Option<Bytes> {
-        let Known { scratch, coming_bytes, caches, author, .. } = self.known;
+        let Known { scratch, coming_bytes, stored_bytes, caches, author, .. } = self.known;
+        *stored_bytes += pair.key.len() + pair.value.len();
         let parts = schema::pair_parts(pair, scratch);
         if !meta.tombstone {
             meta.pair_bytes = parts.iter().map(|part| part.len()).sum();

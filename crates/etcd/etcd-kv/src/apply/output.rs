@@ -229,6 +229,9 @@ pub struct ApplyOutput {
     pub kinds: Vec<&'static crate::CommandKind>,
     /// The revision after each of these commands.
     pub reached: Vec<i64>,
+    /// The bytes of the keys and values that each of these commands has stored. A deletion stores
+    /// the key, as a tombstone.
+    pub stored_bytes: Vec<usize>,
     /// The new revisions, ascending and without a gap.
     pub revisions: Vec<Arc<RevisionEvents>>,
     /// The lease changes, in order.

@@ -12,9 +12,12 @@ use super::{
     invariants::{self, Progress},
 };
 use crate::{
-    Applied, ApplyOutput, Command, Committed, EntrySource, Error, LeaseChange, ReadError, Reply,
-    RequestError, RevisionEvents, lease,
-    mvcc::read_view::{self, ReadView},
+    Applied, ApplyOutput, Command, Committed, EntrySource, Error, KeyRange, LeaseChange, ReadError,
+    Reply, RequestError, RevisionEvents, lease,
+    mvcc::{
+        index::IndexRange,
+        read_view::{self, ReadView},
+    },
     schema::{META, STATE_KEY, State},
     store::{known::Known, writer::Writer},
     txn,
@@ -68,6 +71,7 @@ impl<'s> Run<'s> {
         self.output.replies.reserve_exact(commands);
         self.output.kinds.reserve_exact(commands);
         self.output.reached.reserve_exact(commands);
+        self.output.stored_bytes.reserve_exact(commands);
         self.output.revisions.reserve_exact(commands);
     }
 
@@ -100,6 +104,7 @@ impl<'s> Run<'s> {
             self.output.replies.push(reply);
             self.replies_bytes += self.reply.bytes;
             self.output.reached.push(self.state.revision);
+            self.output.stored_bytes.push(std::mem::take(&mut self.known.stored_bytes));
         }
         self.state.applied = Applied { index: entry.index, term: entry.term };
         Ok(())
@@ -202,6 +207,7 @@ impl<'s> Run<'s> {
     fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, ReadError> {
         self.change(|change| {
             change.check_put(&request)?;
+            change.check_room(|| vec![IndexRange::new(KeyRange::new(&request.key, &[]))])?;
             change.operations = crate::Operations::of_put(&request);
             Ok(change.put(request)?)
         })

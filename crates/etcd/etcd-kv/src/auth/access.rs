@@ -193,6 +193,34 @@ impl<'a> Access<'a> {
         }
     }
 
+    /// Checks a command before it is proposed. Any certificate may grant a lease or ask to revoke
+    /// one, as in etcd. But only a user can be given a rate, so once tenants have limits, only a
+    /// user may. Health probes list the alarms, and often have no user.
+    pub fn proposal(&self, command: &Command) -> Result<(), ReadError> {
+        self.command(command)?;
+        let needs_user = self.store.tenants.has_limits() && !matches!(command, Command::Alarm(_));
+        if needs_user && !self.has_user() {
+            Err(AuthError::PermissionDenied.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Refuses the caller `name` if its user was deleted. Its certificate is still valid, and its
+    /// rate has ended with the user. Apply does not check this.
+    #[inline]
+    pub fn not_retired(&self, name: &str) -> Result<(), ReadError> {
+        if self.has_user() || !(self.store.tenants.is_in_force() && self.store.is_retired(name)) {
+            return Ok(());
+        }
+        Err(AuthError::PermissionDenied.into())
+    }
+
+    /// Whether the caller is a user, or needs none.
+    fn has_user(&self) -> bool {
+        self.user.is_some() || self.is_unlimited
+    }
+
     /// Attaching a key to a lease could keep the lease's owner from revoking it, so the caller
     /// needs write access to all keys of the lease.
     fn put(&self, put: &pb::PutRequest) -> Result<(), ReadError> {

@@ -15,6 +15,7 @@
 mod access;
 mod change;
 mod etcd_access;
+mod limit_index;
 mod merged;
 mod pace;
 mod privilege;
@@ -30,12 +31,12 @@ pub use access::{Access, Right};
 use bytes::Bytes;
 pub use change::{AUTH_BYTES_MAX, AuthChange, AuthCommand};
 pub(crate) use etcd_access::EtcdAccess;
+use limit_index::LimitIndex;
 use merged::MergedGrants;
-pub use pace::{Demand, Pace};
+pub use pace::{Demand, Pace, WriteCharge};
 pub use privilege::Privilege;
 use quorate_etcd_proto::authpb::{self, Permission, permission::Type};
 use spans::Spans;
-pub(crate) use tenants::Gauges;
 pub use tenants::{QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Tenants};
 pub use tikv_grant::TikvGrant;
 
@@ -167,6 +168,7 @@ pub struct AuthStore {
     ignores_empty_keys: bool,
     merged: MergedGrants,
     tenants: Tenants,
+    limit_index: LimitIndex,
 }
 
 #[derive(Clone)]

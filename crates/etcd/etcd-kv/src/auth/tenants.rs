@@ -9,10 +9,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -22,7 +19,8 @@ use quorate_etcd_proto::inspect::{Quota, QuotaUsage, Rate};
 
 use super::{AuthError, AuthStore, Pace, ROOT};
 use crate::{
-    Error, FEATURE_LEVEL_TENANTS,
+    Error, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_TENANTS,
+    quotas::{Gauges, quota_bytes_with_history},
     schema::{self, AUTH, TENANT_ROWS},
 };
 
@@ -45,6 +43,7 @@ const EVERY_NAME: &[u8] = b"";
 #[derive(Clone, Debug, Default)]
 pub struct Tenants {
     is_in_force: bool,
+    judges_net_change: bool,
     /// No prefix begins with another.
     quotas: Arc<BTreeMap<Bytes, (Quota, Arc<Gauges>)>>,
     rates: Arc<BTreeMap<Bytes, Arc<Pace>>>,
@@ -52,20 +51,20 @@ pub struct Tenants {
     tikv_auth: bool,
 }
 
-/// The newest usage of one prefix. The store's writer sets it, and any thread may read it.
-#[derive(Debug, Default)]
-pub(crate) struct Gauges {
-    pub(crate) is_counted: AtomicBool,
-    pub(crate) keys: AtomicU64,
-    pub(crate) live_bytes: AtomicU64,
-    pub(crate) history_bytes: AtomicU64,
-    pub(crate) refused: AtomicU64,
-}
-
 impl Tenants {
     /// Whether the feature level lets these records count.
     pub fn is_in_force(&self) -> bool {
         self.is_in_force
+    }
+
+    /// Whether the cluster has reached [`FEATURE_LEVEL_NET_QUOTAS`].
+    pub fn judges_net_change(&self) -> bool {
+        self.judges_net_change
+    }
+
+    /// The limit on a prefix's live keys and old versions together, if its quota has `bytes_max`.
+    pub fn bytes_max_with_history(&self, bytes_max: u64) -> u64 {
+        if self.judges_net_change { quota_bytes_with_history(bytes_max) } else { bytes_max }
     }
 
     /// Whether any quota or rate is in force.
@@ -135,6 +134,7 @@ impl Tenants {
 
     pub(super) fn note_level(&mut self, level: u8) {
         self.is_in_force |= level >= FEATURE_LEVEL_TENANTS;
+        self.judges_net_change |= level >= FEATURE_LEVEL_NET_QUOTAS;
     }
 
     pub(super) fn set_quota(&mut self, staged: &mut Staged, quota: Quota) -> Result<(), AuthError> {
@@ -249,16 +249,7 @@ impl AuthStore {
 }
 
 fn usage((quota, gauges): &(Quota, Arc<Gauges>)) -> QuotaUsage {
-    let is_counted = gauges.is_counted.load(Relaxed);
-    let counted = |gauge: &AtomicU64| if is_counted { gauge.load(Relaxed) } else { 0 };
-    QuotaUsage {
-        quota: Some(quota.clone()),
-        is_counted,
-        keys: counted(&gauges.keys),
-        live_bytes: counted(&gauges.live_bytes),
-        history_bytes: counted(&gauges.history_bytes),
-        refused: gauges.refused.load(Relaxed),
-    }
+    gauges.usage(quota)
 }
 
 fn row(kind: &[u8], name: &[u8]) -> Vec<u8> {

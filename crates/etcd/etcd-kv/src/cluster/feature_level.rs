@@ -36,6 +36,10 @@ pub const FEATURE_LEVEL_TENANTS: u8 = 7;
 /// into the feed, so the rise to this level discards that key, and the next login makes a new one.
 pub const FEATURE_LEVEL_TOKEN_KEY: u8 = 8;
 
+/// From this level on, a quota judges a command by its net change, and old versions have
+/// [room of their own](crate::quota_bytes_with_history).
+pub const FEATURE_LEVEL_NET_QUOTAS: u8 = 8;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

@@ -29,10 +29,9 @@ pub use self::light::is_costly;
 use crate::{
     Budget, Command, KeyRange, ReadError, Reader,
     budget::BYTES_PER_STEP,
-    check::coverage::{Coverage, Edge, Segment, Side},
+    check::coverage::{Coverage, Segment},
     mvcc::index::{IndexRange, Pause, Scan},
     read::range::RangeWork,
-    schema,
 };
 
 /// The cost of reading a pair, on top of visiting its key.
@@ -112,15 +111,10 @@ struct Counted {
 
 impl Counted {
     fn of(segment: &Segment<&[u8], 4>) -> Option<Self> {
-        let index_key = |edge| match edge {
-            Edge::At(key, Side::Before) => Some(schema::index_prefix(key)),
-            Edge::At(key, Side::After) => Some(schema::behind(schema::index_prefix(key))),
-            Edge::End => None,
-        };
         let [reads, read_cost, deletions, comparisons] = segment.weights.map(i64::unsigned_abs);
         let repeated_deletions = deletions.saturating_sub(1);
         Some(Self {
-            index_range: IndexRange { low: index_key(segment.from)?, high: index_key(segment.to) },
+            index_range: IndexRange::between(segment.from, segment.to)?,
             again: reads.saturating_sub(1) + repeated_deletions,
             each: read_cost + repeated_deletions,
             skips_deleted: deletions + comparisons == 0,

@@ -8,6 +8,7 @@ use quorate_engine::{Advance, View};
 use super::deleted_keys::DeletedRun;
 use crate::{
     Budget, Error, KeyRange,
+    check::coverage::{Edge, Side},
     read::key_counts::KeyCounts,
     schema::{self, IDX, KeyMeta},
 };
@@ -52,6 +53,22 @@ impl IndexRange {
             None => key_range.end().map(schema::index_prefix),
         };
         Self { low, high }
+    }
+
+    /// The versions of the keys between two edges; `None` if the first is the end of all keys.
+    pub(crate) fn between(from: Edge<&[u8]>, to: Edge<&[u8]>) -> Option<Self> {
+        let index_key = |edge| match edge {
+            Edge::At(key, Side::Before) => Some(schema::index_prefix(key)),
+            Edge::At(key, Side::After) => Some(schema::behind(schema::index_prefix(key))),
+            Edge::End => None,
+        };
+        Some(Self { low: index_key(from)?, high: index_key(to) })
+    }
+
+    /// The part of it that lies in `other`, which may be empty.
+    pub(crate) fn within(&self, other: &Self) -> Self {
+        let high = self.high.iter().chain(&other.high).min().cloned();
+        Self { low: (&self.low).max(&other.low).clone(), high }
     }
 
     /// Whether it holds the versions of exactly one key.

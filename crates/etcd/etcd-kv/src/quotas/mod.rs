@@ -10,18 +10,32 @@
 //! wait, the API sets a prefix's limits only after a quota without limits has been counted.
 
 mod count;
+mod gauges;
 mod history;
+mod limits;
+mod precheck;
+mod prefixes;
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use prost::encoding::encoded_len_varint;
 use quorate_engine::View;
 use quorate_etcd_proto::inspect::Quota;
 
-use self::{count::Count, history::History};
+pub use self::limits::quota_bytes_with_history;
+use self::{
+    count::Count,
+    history::History,
+    limits::{Amount, Claim},
+};
+pub(crate) use self::{
+    gauges::Gauges,
+    prefixes::{PrefixMap, Prefixed},
+};
 use crate::{
     Budget, Error, ReadError, RequestError,
-    auth::{Gauges, Tenants},
+    auth::Tenants,
+    mvcc::index::IndexRange,
     schema::{KeyMeta, REV},
 };
 
@@ -29,25 +43,25 @@ use crate::{
 /// and its revisions.
 pub const VERSION_OVERHEAD_BYTES: u64 = 64;
 
-/// The most that a prefix with a quota of `bytes_max` can count, in live keys and old versions
-/// together. The index of keys and the tombstones come on top, in the cluster's own quota.
-pub const fn quota_bytes_with_history(bytes_max: u64) -> u64 {
-    bytes_max.saturating_mul(2)
-}
-
 /// The slices of a count that a write waits for. They only bound its memory.
 const URGENT_SLICE_STEPS: usize = 65_536;
 
 /// The accounts of all prefixes that have a quota.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
-    by_prefix: Vec<Account>,
+    by_prefix: PrefixMap<Account>,
     /// The position of the account that was used last.
     last: usize,
     /// The accounts before this position are counted.
     next_to_count: usize,
+    /// Whether the feature level judges a command by its net change.
+    is_net: bool,
     /// Whether the current command is a client's, and so must stay within the limits.
-    pub(crate) is_enforcing: bool,
+    is_enforcing: bool,
+    /// The positions of the accounts to which the current command adds.
+    claimed: Vec<usize>,
+    /// Whether one of them has room only if the command frees some.
+    is_short: bool,
 }
 
 #[derive(Debug)]
@@ -56,8 +70,16 @@ struct Account {
     gauges: Arc<Gauges>,
     progress: Progress,
     usage: Usage,
-    /// What the puts of one command would add, while they are checked.
-    claim: Claim,
+    /// The versions that the current command would add, as far as its puts are checked.
+    added: Amount,
+    /// The number of live keys that they replace. It is kept only below the level of `is_net`.
+    replaced_keys: u64,
+}
+
+impl Prefixed for Account {
+    fn prefix(&self) -> &[u8] {
+        &self.quota.prefix
+    }
 }
 
 #[derive(Debug)]
@@ -73,41 +95,32 @@ enum Progress {
 /// reaches it.
 #[derive(Debug, Default)]
 struct Usage {
-    keys: u64,
-    live_bytes: u64,
+    live: Amount,
     history: History,
-}
-
-/// The growth that a put causes.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Claim {
-    /// The log index of its command.
-    pub(crate) index: u64,
-    pub(crate) keys: u64,
-    pub(crate) bytes: u64,
 }
 
 impl Usage {
     fn add_live(&mut self, bytes: u64) {
-        self.keys = self.keys.wrapping_add(1);
-        self.live_bytes = self.live_bytes.wrapping_add(bytes);
+        self.live.keys = self.live.keys.wrapping_add(1);
+        self.live.bytes = self.live.bytes.wrapping_add(bytes);
     }
 
     fn remove_live(&mut self, bytes: u64) {
-        self.keys = self.keys.wrapping_sub(1);
-        self.live_bytes = self.live_bytes.wrapping_sub(bytes);
+        self.live.keys = self.live.keys.wrapping_sub(1);
+        self.live.bytes = self.live.bytes.wrapping_sub(bytes);
     }
 }
 
 impl Accounts {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_prefix.is_empty()
+        self.by_prefix.values().is_empty()
     }
 
     /// Takes on the quotas of `tenants`. A prefix that stays keeps its usage.
     pub(crate) fn follow(&mut self, tenants: &Tenants) {
-        let mut earlier = std::mem::take(&mut self.by_prefix).into_iter().peekable();
+        let mut earlier = std::mem::take(&mut self.by_prefix).into_values().into_iter().peekable();
+        let mut accounts = Vec::new();
         for (quota, gauges) in tenants.gauged_quotas() {
             while earlier.next_if(|it| it.quota.prefix < quota.prefix).is_some() {}
             let kept = earlier.next_if(|it| it.quota.prefix == quota.prefix);
@@ -120,18 +133,21 @@ impl Accounts {
                 gauges: Arc::clone(gauges),
                 progress,
                 usage,
-                claim: Claim::default(),
+                added: Amount::default(),
+                replaced_keys: 0,
             };
             account.publish();
-            self.by_prefix.push(account);
+            accounts.push(account);
         }
+        self.by_prefix = PrefixMap::new(accounts);
+        self.is_net = tenants.judges_net_change();
         self.next_to_count = 0;
         self.skip_counted();
     }
 
     /// Whether a prefix may still have to be counted.
     pub(crate) fn is_counting(&self) -> bool {
-        self.next_to_count < self.by_prefix.len()
+        self.next_to_count < self.by_prefix.values().len()
     }
 
     /// Continues to count within `budget`. `view` must have all changes so far.
@@ -142,7 +158,7 @@ impl Accounts {
         budget: &mut Budget,
     ) -> Result<(), Error> {
         self.skip_counted();
-        while let Some(account) = self.by_prefix.get_mut(self.next_to_count) {
+        while let Some(account) = self.by_prefix.values_mut().get_mut(self.next_to_count) {
             if matches!(account.progress, Progress::NotBegun) {
                 let count = Box::new(Count::new(&account.quota.prefix));
                 account.progress = Progress::Counting(count, Arc::clone(view));
@@ -157,38 +173,76 @@ impl Accounts {
         Ok(())
     }
 
-    /// Whether `key` lies in a prefix with limits, and whether they include one of keys.
-    pub(crate) fn limits_keys(&mut self, key: &[u8]) -> Option<bool> {
-        let Quota { bytes_max, keys_max, .. } = self.find(key)?.quota;
-        (bytes_max > 0 || keys_max > 0).then_some(keys_max > 0)
+    /// Holds the next command to the limits, until [`Self::end_command`].
+    pub(crate) fn enforce(&mut self) {
+        self.is_enforcing = true;
     }
 
-    /// Refuses a put that exceeds a limit together with the earlier puts of its command. `view`
-    /// must have all changes so far, and none of this command.
+    pub(crate) fn is_enforcing(&self) -> bool {
+        self.is_enforcing
+    }
+
+    /// Forgets the claims of a command, whether it was applied or refused.
+    pub(crate) fn end_command(&mut self) {
+        self.is_enforcing = false;
+        self.is_short = false;
+        while let Some(at) = self.claimed.pop() {
+            if let Some(account) = self.by_prefix.values_mut().get_mut(at) {
+                account.added = Amount::default();
+                account.replaced_keys = 0;
+            }
+        }
+    }
+
+    /// Whether [`Self::claim`] needs to know if its put replaces a live key.
+    pub(crate) fn judges_each_put(&self) -> bool {
+        !self.is_net
+    }
+
+    /// Notes that the command puts a version of `bytes` at `key`. `view` must have all changes so
+    /// far, and none of this command.
+    ///
+    /// Below the level that judges the net change, it refuses a put that exceeds a limit together
+    /// with the earlier ones. From that level on, [`Self::judge`] decides after the last put.
     pub(crate) fn claim(
         &mut self,
         view: &dyn View,
         compact_revision: i64,
         key: &[u8],
-        claim: Claim,
+        bytes: u64,
+        replaces: bool,
     ) -> Result<(), ReadError> {
-        let Some(account) = self.find(key) else { return Ok(()) };
+        let found = self.find(key).and_then(|at| self.by_prefix.values_mut().get_mut(at));
+        let has_limits = |it: &&mut Account| it.quota.bytes_max > 0 || it.quota.keys_max > 0;
+        let Some(account) = found.filter(has_limits) else { return Ok(()) };
         if !matches!(account.progress, Progress::Counted) {
             account.finish_count(view, compact_revision)?;
         }
-        let Account { quota, usage, gauges, claim: all, .. } = account;
-        if all.index != claim.index {
-            *all = Claim { index: claim.index, ..Claim::default() };
+        if account.added.keys == 0 {
+            self.claimed.push(self.last);
         }
-        all.keys += claim.keys;
-        all.bytes += claim.bytes;
-        let exceeds = |total: u64, most: u64| most > 0 && total > most;
-        // A prefix above its limit of keys may still overwrite them.
-        if (all.keys > 0 && exceeds(usage.keys + all.keys, quota.keys_max))
-            || exceeds(usage.live_bytes + usage.history.bytes() + all.bytes, quota.bytes_max)
-        {
-            gauges.refused.fetch_add(1, Relaxed);
-            return Err(RequestError::NoSpace.into());
+        account.added.add_version(bytes);
+        if self.is_net {
+            self.is_short |= !account.claim(true).fits(Amount::default());
+            return Ok(());
+        }
+        account.replaced_keys += u64::from(replaces);
+        account.refuse_unless(
+            account.claim(false).fits(Amount { keys: account.replaced_keys, bytes: 0 }),
+        )
+    }
+
+    /// Whether the command needs [`Self::judge`].
+    #[inline]
+    pub(crate) fn is_short(&self) -> bool {
+        self.is_short
+    }
+
+    /// Refuses a command whose net change exceeds a limit. It puts or deletes the keys in the
+    /// disjoint ranges `written`, and `view` is as for its claims.
+    pub(crate) fn judge(&self, view: &dyn View, written: &[IndexRange]) -> Result<(), ReadError> {
+        for account in self.claimed.iter().filter_map(|at| self.by_prefix.values().get(*at)) {
+            account.refuse_unless(account.claim(true).fits_after(view, written)?)?;
         }
         Ok(())
     }
@@ -203,8 +257,12 @@ impl Accounts {
         old: Option<&KeyMeta>,
         value_bytes: Option<usize>,
     ) -> Result<(), Error> {
-        let account = self.find(key).filter(|it| !matches!(it.progress, Progress::NotBegun));
-        let Some(account) = account else { return Ok(()) };
+        let found = self.find(key).and_then(|at| self.by_prefix.values_mut().get_mut(at));
+        let Some(account) = found else { return Ok(()) };
+        account.gauges.begin_change(revision);
+        if matches!(account.progress, Progress::NotBegun) {
+            return Ok(());
+        }
         if let Some(old) = old {
             let bytes = version_bytes(view, key.len(), old)?;
             account.usage.remove_live(bytes);
@@ -222,25 +280,24 @@ impl Accounts {
 
     /// Frees the history that a compaction at `revision` makes unreachable.
     pub(crate) fn compact(&mut self, revision: i64) {
-        for account in &mut self.by_prefix {
+        for account in self.by_prefix.values_mut() {
             account.usage.history.compact(revision);
             account.publish();
         }
     }
 
-    /// Prefixes do not overlap, so only the last one before `key` can hold it.
-    fn find(&mut self, key: &[u8]) -> Option<&mut Account> {
-        let holds = |account: &Account| key.starts_with(&account.quota.prefix);
-        if !self.by_prefix.get(self.last).is_some_and(holds) {
-            let before = self.by_prefix.partition_point(|it| *it.quota.prefix <= *key);
-            self.last = before.checked_sub(1)?;
-            self.by_prefix.get(self.last).filter(|it| holds(it))?;
+    /// The position of the account of `key`, which is then the last one used.
+    #[inline]
+    fn find(&mut self, key: &[u8]) -> Option<usize> {
+        let last = self.by_prefix.values().get(self.last);
+        if !last.is_some_and(|it| key.starts_with(it.prefix())) {
+            self.last = self.by_prefix.position(key)?;
         }
-        self.by_prefix.get_mut(self.last)
+        Some(self.last)
     }
 
     fn skip_counted(&mut self) {
-        let rest = self.by_prefix.iter().skip(self.next_to_count);
+        let rest = self.by_prefix.values().iter().skip(self.next_to_count);
         self.next_to_count +=
             rest.take_while(|it| matches!(it.progress, Progress::Counted)).count();
     }
@@ -272,12 +329,24 @@ impl Account {
         Ok(())
     }
 
+    fn claim(&self, is_net: bool) -> Claim<'_> {
+        let Self { quota, usage, added, .. } = self;
+        let history_bytes = usage.history.bytes();
+        Claim { quota, is_net, live: usage.live, history_bytes, added: *added }
+    }
+
+    fn refuse_unless(&self, fits: bool) -> Result<(), ReadError> {
+        if fits {
+            return Ok(());
+        }
+        self.gauges.count_refusal();
+        Err(RequestError::NoSpace.into())
+    }
+
     fn publish(&self) {
         let Self { gauges, usage, progress, .. } = self;
-        gauges.keys.store(usage.keys, Relaxed);
-        gauges.live_bytes.store(usage.live_bytes, Relaxed);
-        gauges.history_bytes.store(usage.history.bytes(), Relaxed);
-        gauges.is_counted.store(matches!(progress, Progress::Counted), Relaxed);
+        let is_counted = matches!(progress, Progress::Counted);
+        gauges.set(is_counted.then_some((usage.live, usage.history.bytes())));
     }
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct Known {
     pub(crate) accounts: Accounts,
     /// An estimate of the bytes that the rest of the run adds to the history.
     pub(crate) coming_bytes: usize,
+    /// The bytes of the keys and values that the current command has stored.
+    pub(crate) stored_bytes: usize,
     /// A buffer for encoding.
     pub(crate) scratch: Vec<u8>,
     pub(crate) event_bytes: EventBytes,
@@ -64,6 +66,7 @@ impl Known {
             limits,
             accounts,
             coming_bytes: 0,
+            stored_bytes: 0,
             scratch: Vec::new(),
             event_bytes: EventBytes::default(),
             author: Vec::new(),

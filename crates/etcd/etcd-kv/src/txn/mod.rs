@@ -17,10 +17,13 @@ use quorate_etcd_proto::{
 
 use self::compare::CompareWork;
 use crate::{
-    Budget, Error, Operations, ReadError, RequestError,
+    Budget, Error, KeyRange, Operations, ReadError, RequestError,
     apply::change::Change,
-    check,
-    mvcc::read_view::{self, ReadView},
+    check::{self, coverage::Coverage},
+    mvcc::{
+        index::IndexRange,
+        read_view::{self, ReadView},
+    },
     read::range::RangeWork,
 };
 
@@ -123,6 +126,11 @@ pub(crate) fn write(
     choose(change, branch(request, succeeded), &mut nested)?;
     let path = || std::iter::once(succeeded).chain(nested.iter().copied());
     check_ops(change, request, &mut path())?;
+    change.check_room(|| {
+        let mut written = Coverage::new();
+        add_written(request, &mut path(), &mut written);
+        written.into_segments().filter_map(|it| IndexRange::between(it.from, it.to)).collect()
+    })?;
     change.operations = Operations::of_txn(request, &mut path());
     let mut response = run(change, request, &mut path())?;
     response.header = Some(read_view::header(change.revision()));
@@ -165,6 +173,24 @@ fn check_ops(
         }
     }
     Ok(())
+}
+
+/// Adds the keys of the puts and deletions that will run.
+fn add_written<'a>(
+    request: &'a pb::TxnRequest,
+    path: &mut dyn Iterator<Item = bool>,
+    written: &mut Coverage<&'a [u8], 1>,
+) {
+    for op in branch(request, path.next().unwrap_or_default()) {
+        match &op.request {
+            Some(Request::RequestTxn(nested)) => add_written(nested, path, written),
+            Some(Request::RequestPut(put)) => written.add(KeyRange::new(&put.key, &[]), [1]),
+            Some(Request::RequestDeleteRange(delete)) => {
+                written.add(KeyRange::new(&delete.key, &delete.range_end), [1]);
+            }
+            Some(Request::RequestRange(_)) | None => {}
+        }
+    }
 }
 
 /// Inside a transaction a negative revision is taken literally, and so is compacted, unless nothing

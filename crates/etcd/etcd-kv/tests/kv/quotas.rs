@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_engine::MemoryEngine;
 use quorate_etcd_kv::{
-    Applied, Budget, Command, Committed, FEATURE_LEVEL_TENANTS, RequestError, Store, StoreLimits,
+    Applied, Budget, Command, Committed, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_TENANTS,
+    RequestError, Store, StoreLimits,
     auth::{AuthChange, AuthError, Caller, Privilege, ROOT, Right},
     lessor::lease_owner,
+    quota_bytes_with_history,
     transfer::{Dump, Loader},
 };
 use quorate_etcd_proto::{
@@ -119,43 +121,213 @@ fn any_command(rng: &mut fastrand::Rng, revision: i64) -> Command {
     }
 }
 
+/// Whether the quotas allow a command, by the usage before it and after it in a copy of the store
+/// that has no limits. `None` if it fails for another reason.
+fn is_allowed(store: &Store, command: &Command) -> Option<bool> {
+    let mut free = World::new();
+    free.store = restored(store, FEATURE_LEVEL_TENANTS - 1);
+    free.apply(command).ok()?;
+    let is_within = |quota: Quota| {
+        let prefix = str::from_utf8(&quota.prefix).unwrap();
+        let measure = |store| {
+            let [keys, live_bytes, history_bytes] = recount(store, prefix);
+            [keys, live_bytes, live_bytes + history_bytes]
+        };
+        let limits = [quota.keys_max, quota.bytes_max, quota_bytes_with_history(quota.bytes_max)];
+        let mut figures = measure(store).into_iter().zip(measure(&free.store)).zip(limits);
+        figures.all(|((before, after), most)| most == 0 || after <= before.max(most))
+    };
+    Some(store.reader().auth().tenants().quotas().filter_map(|it| it.quota).all(is_within))
+}
+
+/// Applies a command, and compares its outcome with the model's and with the check before a
+/// proposal.
+fn apply_checked(world: &mut World, command: &Command, seed: u64) -> Option<RequestError> {
+    let reader = world.reader();
+    let is_modelled = reader.auth().tenants().judges_net_change()
+        && matches!(command, Command::Put(_) | Command::Txn(_));
+    let allowed = is_modelled.then(|| is_allowed(&world.store, command)).flatten();
+    let is_foreseen = reader.may_exceed_quota(command) && reader.exceeds_quota(command).unwrap();
+    let is_counted = !world.store.is_counting_usage();
+    let error = world.apply(command).err();
+    let is_refused = error == Some(RequestError::NoSpace);
+    assert_ne!(allowed, Some(is_refused), "seed {seed}: {command:?}");
+    let is_plain = matches!(command, Command::Put(put) if !put.ignore_value);
+    assert_eq!(is_foreseen, is_refused && (is_foreseen || (is_plain && is_counted)), "seed {seed}");
+    error
+}
+
 /// One member counts at once. The other counts, purges and restarts at random, and must give the
-/// same replies.
+/// same replies. The feature level rises on the way.
 #[test]
 fn usage_equals_a_recount_whenever_a_member_counts() {
-    let mut refused = 0;
+    let mut refused = [0; 2];
     for seed in 0..cases(20, 600) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut eager = at_level(FEATURE_LEVEL_TENANTS);
         let mut lazy = at_level(FEATURE_LEVEL_TENANTS);
-        for _ in 0..60 {
+        let rises_at = rng.u8(..50);
+        for step in 0..60 {
             let revision = eager.revision();
-            let run: Vec<_> = (0..rng.u8(1..4)).map(|_| any_command(&mut rng, revision)).collect();
-            let replies: Vec<_> = run.iter().map(|command| eager.apply(command).err()).collect();
+            let mut run: Vec<_> =
+                (0..rng.u8(1..4)).map(|_| any_command(&mut rng, revision)).collect();
+            if step == rises_at {
+                run.insert(1, Command::RaiseLevel(FEATURE_LEVEL_NET_QUOTAS));
+            }
+            let replies: Vec<_> =
+                run.iter().map(|command| apply_checked(&mut eager, command, seed)).collect();
             let at_once = lazy.apply_run(&run).replies.into_iter().map(Result::err);
             assert_eq!(at_once.collect::<Vec<_>>(), replies, "seed {seed}");
-            refused += replies.iter().filter(|it| **it == Some(RequestError::NoSpace)).count();
+            refused[usize::from(step >= rises_at)] +=
+                replies.iter().filter(|it| **it == Some(RequestError::NoSpace)).count();
             for prefix in PREFIXES {
                 let Some(found) = usage(&mut eager.store, prefix) else { continue };
                 assert_eq!(found, recount(&eager.store, prefix), "seed {seed}");
             }
-            match rng.u8(..10) {
+            match rng.u8(..11) {
                 0 => lazy = lazy.reopen(),
                 1..=2 => drop(lazy.store.purge_within(&mut Budget::new(rng.usize(..90))).unwrap()),
                 3..=6 => lazy.store.count_usage_within(&mut Budget::new(rng.usize(..4))).unwrap(),
+                7 => lazy.store.restore(Ok::<_, quorate_etcd_kv::Error>).unwrap(),
                 _ => {}
             }
         }
-        let mut copy = restored(&lazy.store, FEATURE_LEVEL_TENANTS);
+        let mut copy = restored(&lazy.store, FEATURE_LEVEL_NET_QUOTAS);
         for prefix in PREFIXES {
             let expected = usage(&mut eager.store, prefix);
             assert_eq!(usage(&mut lazy.store, prefix), expected, "seed {seed}");
             assert_eq!(usage(&mut copy, prefix), expected, "seed {seed}, restored");
         }
     }
-    assert!(refused > 0);
+    assert!(refused.iter().all(|count| *count > 0), "{refused:?}");
 }
 
+/// A store with a quota for `a/`, and the keys `a/1` to `a/3`, which count 100 bytes each.
+fn with_three_keys(level: u8, bytes_max: u64, keys_max: u64) -> World {
+    let mut world = at_level(level);
+    world.apply(&quota("a/", bytes_max, keys_max)).unwrap();
+    for key in ["a/1", "a/2", "a/3", "a0"] {
+        world.try_put(put_of(key, 100)).unwrap();
+    }
+    world
+}
+
+/// A put whose version counts `bytes`.
+fn put_of(key: &str, bytes: usize) -> pb::PutRequest {
+    put(key, &"v".repeat(bytes - key.len() - 64))
+}
+
+#[test]
+fn transaction_is_judged_by_its_net_change_from_level_eight_on() {
+    let add = |key| op(Request::RequestPut(put_of(key, 100)));
+    let delete = |key, end| op(Request::RequestDeleteRange(delete_request(key, end)));
+    let unless = |failure| {
+        op(Request::RequestTxn(pb::TxnRequest { failure: vec![failure], ..<_>::default() }))
+    };
+    for (ops, fits) in [
+        (vec![add("a/4"), delete("a/1", "")], true),
+        (vec![add("a/1"), add("a/4")], false),
+        (vec![delete("0", "a/3"), add("a/4"), add("a/5")], true),
+        (vec![delete("a/1", ""), delete("a/0", "a/2"), add("a/4"), add("a/5")], false),
+        (vec![delete("a/5", "\0"), add("a/4")], false),
+        (vec![unless(delete("a/1", "")), add("a/4")], false),
+    ] {
+        for (bytes_max, keys_max) in [(300, 0), (0, 3)] {
+            for level in [FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_NET_QUOTAS] {
+                let error =
+                    with_three_keys(level, bytes_max, keys_max).apply(&txn(ops.clone())).err();
+                let is_refused = !fits || level < FEATURE_LEVEL_NET_QUOTAS;
+                assert_eq!(error, is_refused.then_some(RequestError::NoSpace), "{ops:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn deletion_makes_room_at_once_until_the_history_is_full_too() {
+    let mut world = with_three_keys(FEATURE_LEVEL_NET_QUOTAS, 300, 0);
+    assert_eq!(world.try_put(put_of("a/1", 101)), Err(RequestError::NoSpace));
+    world.delete("a/", "a0");
+    for key in ["a/4", "a/5", "a/6"] {
+        world.try_put(put_of(key, 100)).unwrap();
+    }
+    world.delete("a/", "a0");
+    assert_eq!(usage(&mut world.store, "a/"), Some([0, 0, quota_bytes_with_history(300)]));
+    assert_eq!(world.try_put(put("a/7", "")), Err(RequestError::NoSpace));
+    world.compact(world.revision()).unwrap();
+    world.put("a/7", "");
+}
+
+#[test]
+fn archive_is_replayed_whatever_rule_admitted_its_commands() {
+    let mut world = with_three_keys(FEATURE_LEVEL_TENANTS, 300, 0);
+    let command = Command::Put(put_of("a/1", 100)).encode();
+    let index = world.store.applied().index + 1;
+    let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
+    assert!(world.store.replay(&[entry]).unwrap().replies[0].is_ok());
+    assert_eq!(usage(&mut world.store, "a/"), Some([3, 300, 100]));
+}
+
+#[test]
+fn refusal_is_foreseen_only_if_it_is_certain() {
+    let mut world = with_three_keys(FEATURE_LEVEL_NET_QUOTAS, 0, 3);
+    let new = put("a/4", "");
+    let swap = |version, range_end: &'static str| {
+        let compare = pb::Compare {
+            key: "a/4".into(),
+            range_end: range_end.into(),
+            target_union: Some(pb::compare::TargetUnion::Version(version)),
+            ..pb::Compare::default()
+        };
+        let success = vec![op(Request::RequestPut(new.clone()))];
+        Command::Txn(pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() })
+    };
+    let before = world.reader();
+    for (command, is_foreseen) in [
+        (Command::Put(new.clone()), true),
+        (Command::Put(put("a/1", "")), false),
+        (Command::Put(pb::PutRequest { lease: 9, ..new.clone() }), false),
+        (Command::Put(pb::PutRequest { ignore_lease: true, ..new.clone() }), false),
+        (Command::Put(pb::PutRequest { ignore_value: true, ..new.clone() }), false),
+        (swap(0, ""), true),
+        (swap(1, ""), false),
+        (swap(0, "a/9"), false),
+    ] {
+        assert_eq!(before.exceeds_quota(&command).unwrap(), is_foreseen, "{command:?}");
+    }
+    // The usage is the newest, and the keys are those of the reader.
+    world.delete("a/3", "");
+    world.put("a/4", "");
+    assert!(!before.exceeds_quota(&Command::Put(new)).unwrap());
+
+    let newer = Command::Put(put("a/5", ""));
+    assert!(world.reader().exceeds_quota(&newer).unwrap());
+    world.apply(&Command::Alarm(pb::AlarmRequest { action: 1, member_id: 1, alarm: 2 })).unwrap();
+    assert!(!world.reader().exceeds_quota(&newer).unwrap(), "the alarm's error comes first");
+}
+
+#[test]
+fn stored_bytes_are_those_of_the_keys_and_values_that_a_command_wrote() {
+    let mut world = World::new();
+    let untaken = vec![op(Request::RequestPut(put("never", "written")))];
+    let commands = [
+        Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id: 1 }),
+        Command::Put(pb::PutRequest { lease: 1, ..put("a", "12345") }),
+        Command::Put(pb::PutRequest { lease: 1, ignore_value: true, ..put("a", "") }),
+        Command::Put(pb::PutRequest { lease: 2, ..put("a", "refused") }),
+        Command::Txn(pb::TxnRequest {
+            compare: Vec::new(),
+            success: ["bb", "bbb", "cccc"].map(|it| op(Request::RequestPut(put(it, "1")))).into(),
+            failure: untaken,
+        }),
+        Command::DeleteRange(delete_request("b", "c")),
+        Command::DeleteRange(delete_request("cccc", "")),
+        Command::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }),
+    ];
+    assert_eq!(world.apply_run(&commands).stored_bytes, [0, 6, 6, 0, 12, 5, 4, 1]);
+}
+
+/// A member of release 0.5.0 may apply the same log.
 #[test]
 fn full_prefix_refuses_only_its_own_puts_until_its_history_is_compacted() {
     let mut world = at_level(FEATURE_LEVEL_TENANTS);
@@ -301,6 +473,27 @@ fn deleted_user_is_recorded_and_loses_its_rate() {
     assert_eq!(auth.tenants().paces().count(), 0);
     change(&mut world, AuthChange::UserAdd(User { name: "ann".into(), ..<_>::default() })).unwrap();
     assert_eq!(world.reopen().reader().auth().tenants().retired_names().unwrap().count(), 0);
+}
+
+#[test]
+fn rate_follows_its_user_through_changes_and_equal_hashes() {
+    let mut world = with_users(FEATURE_LEVEL_TENANTS);
+    let rate_of = |world: &World, user| {
+        let reader = world.reader();
+        Some(reader.auth().pace_of(&Caller::certified(user))?.rate().requests_per_second)
+    };
+    // The three names have one hash.
+    for (requests_per_second, user) in [(1, "AaAa"), (2, "BBBB")] {
+        assert_eq!(rate_of(&world, user), None);
+        change(&mut world, AuthChange::UserAdd(User { name: user.into(), ..<_>::default() }))
+            .unwrap();
+        let rate = Rate { user: user.into(), requests_per_second, bytes_per_second: 0 };
+        change(&mut world, AuthChange::RateSet(rate)).unwrap();
+    }
+    assert_eq!(
+        ["AaAa", "BBBB", "AaBB"].map(|user| rate_of(&world, user)),
+        [Some(1), Some(2), None]
+    );
 }
 
 /// A member of release 0.4.0 may apply the same log.

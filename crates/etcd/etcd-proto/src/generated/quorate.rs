@@ -494,7 +494,8 @@ pub struct KeyUsage {
 pub struct Quota {
     #[prost(bytes = "bytes", tag = "1")]
     pub prefix: ::prost::bytes::Bytes,
-    /// Live keys and their history together. Each version counts its key, its value and 64 bytes.
+    /// Live keys; with their history they may take twice as much, from feature level 8 on. Each
+    /// version counts its key, its value and 64 bytes.
     #[prost(uint64, tag = "2")]
     pub bytes_max: u64,
     /// Live keys.
@@ -508,7 +509,7 @@ pub struct Rate {
     pub user: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub requests_per_second: u64,
-    /// The size of the requests that put keys.
+    /// The keys and values that writes store, and at least their log entries.
     #[prost(uint64, tag = "3")]
     pub bytes_per_second: u64,
 }

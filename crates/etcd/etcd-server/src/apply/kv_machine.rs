@@ -183,6 +183,7 @@ impl StateMachine for KvMachine {
             self.applied_singly();
         }
         self.layers_applied(&run, &committed, &output)?;
+        self.settle_charges(&local_sequences, &output.stored_bytes);
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
         metrics::time_applied(&self.shared.metrics, slow_apply, &committed, &output, took);
@@ -493,6 +494,18 @@ impl KvMachine {
         let admitted = |sequence| self.shared.pending.held(sequence, Admitted::reply_bytes_max);
         let bytes_max = sequence.and_then(admitted).unwrap_or(0);
         bugs::lift_reply_limit(&self.shared, bytes_max)
+    }
+
+    /// Charges the rates of this member's clients with what their commands have stored.
+    fn settle_charges(&self, local_sequences: &[Option<u64>], stored_bytes: &[usize]) {
+        if !self.shared.state.has_limits.load(Relaxed) {
+            return;
+        }
+        for (sequence, bytes) in local_sequences.iter().zip(stored_bytes) {
+            if let Some(sequence) = sequence {
+                self.shared.pending.held(*sequence, |admitted| admitted.settle(*bytes));
+            }
+        }
     }
 
     /// The number of clients that wait for a purge.

@@ -398,8 +398,8 @@ impl Backend for Handle {
         }))
     }
 
-    fn has_rates(&self) -> bool {
-        self.0.state.has_rates.load(Relaxed)
+    fn has_limits(&self) -> bool {
+        self.0.state.has_limits.load(Relaxed)
     }
 
     fn lease_count_of(&self, user: &str) -> usize {

@@ -287,8 +287,8 @@ pub(crate) struct Published {
     pub(crate) level: AtomicU8,
     /// The quota in force in that state.
     pub(crate) quota_bytes: AtomicU64,
-    /// Whether any user has a rate in that state.
-    pub(crate) has_rates: AtomicBool,
+    /// Whether any quota or rate is in force in that state.
+    pub(crate) has_limits: AtomicBool,
     /// Whether this member repairs table files by the rows of a peer.
     pub(crate) takes_rows: bool,
 }

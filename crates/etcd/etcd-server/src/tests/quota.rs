@@ -1,6 +1,11 @@
 //! What is refused for want of room.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{Context, Waker},
+    time::Duration,
+};
 
 use quorate_etcd_api::{
     Front, Settings,
@@ -9,9 +14,14 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{
     AutoCompaction, COMPACTION_SETTING, Command, QUOTA_SETTING, RequestError, SettingChange,
+    auth::{AuthChange, Caller},
 };
 use quorate_etcd_member::ServerConfig;
-use quorate_etcd_proto::etcdserverpb::PutRequest;
+use quorate_etcd_proto::{
+    authpb::User,
+    etcdserverpb::{DeleteRangeRequest, PutRequest},
+    inspect::Rate,
+};
 
 use crate::testing::Cluster;
 
@@ -51,6 +61,32 @@ fn a_value_that_is_kept_counts_as_what_it_writes() {
     cluster.wait(kv::put(&front, kept.clone())).unwrap();
     let refused = cluster.wait(kv::put(&front, kept));
     assert!(matches!(refused, Err(ServerError::Request(RequestError::NoSpace))), "{refused:?}");
+}
+
+/// Only the member that has proposed a command charges it, also if its client has left.
+#[test]
+fn rate_is_charged_with_what_apply_has_stored() {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    cluster.run_until(|it| it.handle(leader).reader().auth().tenants().is_in_force());
+    let user = AuthChange::UserAdd(User { name: "ann".into(), ..User::default() });
+    let rate = Rate { user: "ann".into(), requests_per_second: 0, bytes_per_second: 1 };
+    let put = Command::Put(PutRequest { key: vec![7; 5_000].into(), ..PutRequest::default() });
+    for command in [put, user.into(), AuthChange::RateSet(rate).into()] {
+        cluster.propose(leader, &command).unwrap();
+    }
+    cluster.run_until(|it| (0..3).all(|number| it.handle(number).has_limits()));
+    let front = Front::new(cluster.handle(follower), Settings::default(), Arc::default());
+    let front = front.for_caller(Some(Caller::certified("ann")));
+    let all = DeleteRangeRequest { key: vec![0].into(), range_end: vec![0].into(), prev_kv: false };
+    let mut waker = Context::from_waker(Waker::noop());
+    assert!(pin!(kv::delete_range(&front, all)).poll(&mut waker).is_pending());
+    cluster.run_until(|it| (0..3).all(|number| it.handle(number).reader().revision() == 3));
+    let written = |number| {
+        cluster.handle(number).reader().auth().tenants().pace("ann").unwrap().usage().written_bytes
+    };
+    assert_eq!([leader, follower].map(written), [0, 5_000]);
 }
 
 fn set(cluster: &mut Cluster, number: usize, name: &str, value: &str) {

@@ -84,8 +84,10 @@ impl Session {
         let Some(call) = call else { return Ok(()) };
         let limit_ns = 5 * SECOND + 2 * plan.election_ns;
         let limit_ns = limit_ns + limit_ns * plan.drift_ppm / 1_000_000 + SLACK_NS;
-        // These may wait for the member to catch up, and then for their proposal.
-        let waits_twice = matches!(call.ask, Ask::AsGuest(_) | Ask::RemoveQuota(_));
+        // These may wait for the member to catch up, and then for their proposal. So may a put
+        // whose prefix looks full.
+        let waits_twice =
+            plan.load.has_landlord || matches!(call.ask, Ask::AsGuest(_) | Ask::RemoveQuota(_));
         let limit_ns = if waits_twice { 2 * limit_ns } else { limit_ns };
         let works = now < call.advanced_at + IDLE_NS;
         let limit_ns = limit_ns + if works { SLICES_NS } else { 0 };

@@ -65,14 +65,20 @@ function paged(all, kind, offsets) {
 /** @type {(columns: string[]) => string[]} */
 const withActions = (columns) => (state.visitor.is_root ? [...columns, ">Actions"] : columns);
 
-/** @type {(used: number | string | undefined, most?: string) => number} */
+/** @type {(used: number | string | undefined, most?: number | string) => number} */
 const share = (used, most) => (most ? Number(used ?? 0) / Number(most) : 0);
 
-/** @type {(usage: QuotaUsage) => number} */
-const usedBytes = ({ live_bytes, history_bytes }) => Number(live_bytes ?? 0) + Number(history_bytes ?? 0);
+/**
+ * The bytes that are used and their limit: of the live keys, or with their history if that limit is nearer.
+ * @type {(usage: QuotaUsage) => [number, number]}
+ */
+function usedBytes({ quota, live_bytes, history_bytes }) {
+    const [live, history, most] = [live_bytes, history_bytes, quota.bytes_max].map((it) => Number(it ?? 0));
+    return most > 0 && live >= history ? [live, most] : [live + history, 2 * most];
+}
 
 /** @type {(usage: QuotaUsage) => number} */
-const fullness = (usage) => Math.max(share(usedBytes(usage), usage.quota.bytes_max), share(usage.keys, usage.quota.keys_max));
+const fullness = (usage) => Math.max(share(...usedBytes(usage)), share(usage.keys, usage.quota.keys_max));
 
 /** @type {(usage: QuotaUsage) => boolean} */
 const isLow = (usage) => fullness(usage) >= LOW_SHARE;
@@ -95,7 +101,7 @@ function quotaCard(quotas, offsets, change) {
     return card(
         [plural(quotas.length, "quota"), ...links, state.visitor.is_root && add],
         rows.length ? table("Quotas", withActions(QUOTA_COLUMNS), rows, ids) : empty("None."),
-        note("Overwritten and deleted versions count as history until they are compacted. A full prefix can still be read and deleted."),
+        note("Overwritten and deleted versions count as history until they are compacted. With its history, a prefix may take twice its quota. A full prefix can still be read and deleted."),
     );
 }
 
@@ -110,7 +116,7 @@ function quotaRow(usage, change) {
         action("Remove", remove, () => h("p", "Its keys stay, and may then fill the cluster's whole quota.")),
     ];
     const level = isLow(usage) && badge(fullness(usage) < 1 ? "warn" : "bad", `${percent(fullness(usage))} full`);
-    const figures = [gauge(usedBytes(usage), quota.bytes_max, size), size(live_bytes), size(history_bytes), gauge(keys, quota.keys_max, whole)];
+    const figures = [gauge(...usedBytes(usage), size), size(live_bytes), size(history_bytes), gauge(keys, quota.keys_max, whole)];
     return [
         h("div.row", h("strong.bytes", name), level),
         ...(is_counted ? figures : [badge("neutral", "Counting"), null, null, null]),
@@ -119,13 +125,13 @@ function quotaRow(usage, change) {
     ];
 }
 
-/** @type {(used: number | string, most: string | undefined, format: typeof size) => unknown} */
+/** @type {(used: number | string, most: number | string | undefined, format: typeof size) => unknown} */
 const gauge = (used, most, format) =>
     most ? meter(Math.min(1, share(used, most)), `${format(used)} of ${format(most)}`) : [format(used), h("span.quiet", ", no limit")];
 
 /** @type {(quota: Partial<Quota>) => Node[]} */
 const quotaFields = ({ bytes_max, keys_max }) => [
-    field("Bytes, with history", textInput("bytes", exactSize(bytes_max), { placeholder: "such as 2GiB" })),
+    field("Bytes of live keys", textInput("bytes", exactSize(bytes_max), { placeholder: "such as 2GiB" })),
     field("Keys", textInput("keys", keys_max ?? "", { inputmode: "numeric" })),
     h("p.quiet", "An empty field means no limit. A quota without limits only measures its prefix."),
 ];

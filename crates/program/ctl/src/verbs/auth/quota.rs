@@ -26,7 +26,7 @@ pub(crate) enum QuotaVerb {
     Set {
         /// The prefix, which must not overlap that of another quota
         prefix: OsString,
-        /// Limit for live keys and their history together, such as 2GiB; 0 means none
+        /// Limit for live keys, such as 2GiB; with their history, twice that. 0 means none
         #[arg(long, value_name = "SIZE", value_parser = sizes::bytes::<u64>)]
         bytes: Option<u64>,
         /// Limit for live keys; 0 means none
@@ -100,9 +100,12 @@ pub(crate) async fn change(channel: &Channel, change: Change) -> Result<TenantsR
 
 fn warn_if_full(quota: &Quota, usage: &QuotaUsage) {
     let is_reached = |used: u64, most: u64| most > 0 && used >= most;
-    if is_reached(usage.live_bytes + usage.history_bytes, quota.bytes_max) {
+    let all_bytes_max = quorate_etcd_kv::quota_bytes_with_history(quota.bytes_max);
+    if is_reached(usage.live_bytes + usage.history_bytes, all_bytes_max) {
         output::complain(format_args!("Warning: the prefix is full, so its puts are refused"));
-    } else if is_reached(usage.keys, quota.keys_max) {
+    } else if is_reached(usage.live_bytes, quota.bytes_max)
+        || is_reached(usage.keys, quota.keys_max)
+    {
         output::complain(format_args!("Warning: the prefix is full, so new keys are refused"));
     }
 }
