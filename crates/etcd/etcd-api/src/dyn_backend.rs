@@ -19,6 +19,7 @@ use quorate_etcd_proto::{
 use quorate_rpc::metrics::MetricsPage;
 
 use crate::{
+    Division,
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, Replication, ServerError,
         SnapshotStream, Status,
@@ -77,6 +78,7 @@ dyn_backend! {
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
     fn has_limits() -> bool;
+    fn division() -> Division;
     fn lease_count() -> usize;
     fn lease_count_of(user: &str) -> usize;
     fn alarms() -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError>;

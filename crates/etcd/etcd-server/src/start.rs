@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use parking_lot::Mutex;
 use quorate_engine::Engine;
-use quorate_etcd_api::{feed::Feed, metrics::Metrics, watches::Watches};
+use quorate_etcd_api::{Division, feed::Feed, metrics::Metrics, watches::Watches};
 use quorate_etcd_disk::state;
 use quorate_etcd_kv::{
     Applied, COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, StoreLimits,
@@ -389,13 +389,14 @@ fn published(
     let level = store.feature_level().into();
     let reader = store.reader();
     let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
-    let has_limits = reader.auth().tenants().has_limits().into();
+    let division = Division::default();
+    division.set(reader.auth().tenants().has_limits());
     Ok(Published {
         reader: NewestReader::new(reader),
         sizes,
         level,
         quota_bytes,
-        has_limits,
+        division,
         takes_rows,
     })
 }

@@ -80,7 +80,7 @@ impl ClientConnection {
 
     /// The claimant of a call that has no principal of its own.
     pub fn claimant(&self) -> Claimant {
-        Claimant { principal: self.principal(), connection: self.id }
+        Claimant { connection: self.id, principal: self.principal() }
     }
 
     /// Whether its port is stopping. A call that is dropped then was not given up by its client,

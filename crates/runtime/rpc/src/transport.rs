@@ -22,7 +22,7 @@ use crate::{
 /// Limits that hold for all services together. Each is listed in `docs/limits.tsv`.
 #[derive(Clone, Copy, Debug)]
 pub struct TransportLimits {
-    /// Bytes that all connections hold together. Beyond it the one that holds most is closed.
+    /// Bytes that all connections hold together. Beyond it the largest are closed.
     pub client_bytes_max: usize,
     /// Bytes of requests that have arrived in part; one connection may have half of them.
     pub partial_bytes_max: u64,
@@ -106,15 +106,24 @@ impl ClientTransport {
         reporting: CallReporting,
         metrics: TransportMetrics,
     ) -> Self {
-        let partial_max = limits.partial_bytes_max;
+        Self::divided_by(Division::default(), limits, reporting, metrics)
+    }
+
+    /// The same for a cluster that may be divided between tenants.
+    pub fn divided_by(
+        division: Division,
+        limits: TransportLimits,
+        reporting: CallReporting,
+        metrics: TransportMetrics,
+    ) -> Self {
         Self {
             limits,
             reporting,
             metrics,
             refusal_lines: Mutex::default(),
-            division: Division::default(),
-            memory: MemoryBudget::new(limits.client_bytes_max),
-            partial_bytes: FairSemaphore::shared(partial_max, partial_max / 2, 0),
+            memory: MemoryBudget::divided_by(division.clone(), limits.client_bytes_max),
+            partial_bytes: FairSemaphore::new(limits.partial_bytes_max, 0, &division),
+            division,
             next_client: AtomicU64::new(0),
         }
     }
@@ -143,7 +152,7 @@ impl ClientTransport {
     ) -> Arc<ClientConnection> {
         let id = self.next_client.fetch_add(1, Relaxed);
         let owner = Arc::new(ConnectionOwner::new(&info));
-        let account = self.memory.open(id);
+        let account = self.memory.open_for(id, Arc::clone(&owner));
         let transport = Arc::clone(self);
         let activity = Arc::new(ClientActivity::new(id, &info));
         let stop = OnceLock::new();

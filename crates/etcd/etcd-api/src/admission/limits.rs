@@ -9,13 +9,14 @@ use std::{
 use quorate_etcd_kv::{check::TXN_DEPTH_MAX, watch::WatchLimits};
 use quorate_rpc::{
     ClientTransport, TransportLimits,
-    admission::{FairSemaphore, Load},
+    admission::{Division, FairSemaphore, Load},
 };
 
-use super::logins::LoginQueues;
-use super::{long_work::LARGE_BYTES, readers::Readers};
+use super::{long_work::LARGE_BYTES, readers::Readers, scans::ScanPace};
 
 /// The limits of everything that clients make a member hold or do. Tests lower them to reach them.
+///
+/// [`FairSemaphore`] describes how principals share each of them.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The work of one slice of a long read, in steps of [`Budget`](quorate_etcd_kv::Budget): 2,000
@@ -27,14 +28,19 @@ pub struct Limits {
     pub readers_max: u64,
     /// The same for slices of long reads.
     pub long_readers_max: u64,
+    /// Linearizable reads at their barrier in a divided cluster; more are queued. The queue to the
+    /// Raft loop refuses reads beyond this number, whoever has sent them.
+    pub barriers_max: u64,
+    /// The same for batches of lease renewals and time-to-live queries, which the leader queues.
+    pub leader_calls_max: u64,
     /// Concurrent long reads (ranges, counts, transactions) from memory, and as many that need the
     /// disk; more are queued. Each pins one state.
     pub long_reads_max: u64,
-    /// Queued long reads; one client may have half of them.
+    /// Queued long reads; one connection may have half of them.
     pub long_reads_waiting_max: u64,
     /// Concurrent state hashes; more are queued.
     pub hashes_max: u64,
-    /// Queued hashes; one client may have half of them.
+    /// Queued hashes; one connection may have half of them.
     pub hashes_waiting_max: u64,
     /// Passwords that are hashed at once, each on a thread of its own.
     pub passwords_max: u64,
@@ -45,15 +51,15 @@ pub struct Limits {
     pub failed_logins_max: u32,
     /// Concurrent snapshots sent to clients; more are queued. Each pins one state.
     pub snapshots_max: u64,
-    /// Queued snapshots; one client may have half of them.
+    /// Queued snapshots; one connection may have half of them.
     pub snapshots_waiting_max: u64,
     /// Concurrent streamed ranges; more are queued. Each pins one state.
     pub range_streams_max: u64,
-    /// Queued streamed ranges; one client may have half of them.
+    /// Queued streamed ranges; one connection may have half of them.
     pub range_streams_waiting_max: u64,
     /// Bytes of large responses (over 256 KiB) from memory that are being built or not yet read by
     /// their clients, and as many of those that need the disk; more are queued. One response of
-    /// each kind may exceed it.
+    /// each kind may exceed it, and what one slow client holds does not keep the others waiting.
     pub answer_bytes_max: u64,
     /// Bytes of partly received requests; one connection may have half of them.
     pub partial_bytes_max: u64,
@@ -61,8 +67,8 @@ pub struct Limits {
     pub watchers_max: usize,
     /// Watchers of one stream.
     pub stream_watchers_max: usize,
-    /// The memory budget of all connections together, in bytes. Beyond it the connection that holds
-    /// most is closed.
+    /// The memory budget of all connections together, in bytes. Beyond it the largest connections
+    /// are closed: in a divided cluster, those of the largest principal.
     pub client_bytes_max: usize,
     /// Leases of the cluster; this member proposes no more.
     pub leases_max: usize,
@@ -101,21 +107,22 @@ pub struct Limits {
     /// Bytes that one read may hold before its response is sent: a transaction of ranges, the keys
     /// of a sorted range, all pairs of one sorted by value.
     pub read_bytes_max: usize,
-    /// Queued large responses; one client may have half of them.
+    /// Queued large responses; one connection may have half of them.
     pub answers_waiting_max: u64,
     /// Bytes of proposals in flight, counting [`PROPOSAL_BYTES`] plus the content for each; more
     /// are queued. A proposal counts until it is answered, even if its client has gone.
     pub proposal_bytes_max: u64,
-    /// The part of those bytes that one client may use while others propose, too.
+    /// The part of those bytes that one connection may use while others propose, too. In a divided
+    /// cluster it applies to a principal.
     pub proposal_bytes_of_client_max: u64,
-    /// Bytes of queued proposals; one client may have half of them.
+    /// Bytes of queued proposals; one connection may have half of them.
     pub proposal_bytes_waiting_max: u64,
     /// Keys that a writing transaction may scan, as [`Cost::keys`](quorate_etcd_kv::Cost::keys)
     /// counts them. The scan blocks all other writes.
     pub txn_keys_max: u64,
     /// From this many keys on, only one such transaction is in flight at a time; more are queued.
     pub heavy_txn_keys: u64,
-    /// Queued heavy transactions; one client may have half of them.
+    /// Queued heavy transactions; one connection may have half of them.
     pub heavy_txns_waiting_max: u64,
     /// The total [steps](quorate_etcd_kv::Cost::steps) of the writes in flight; more are queued,
     /// and a larger write runs alone.
@@ -130,7 +137,7 @@ pub struct Limits {
     /// Concurrent calls per HTTP/2 connection; more wait. The whole JSON gateway counts as one
     /// connection, as in etcd.
     pub concurrent_streams_max: u32,
-    /// Queued gateway calls; one client may have half of them.
+    /// Queued gateway calls; one connection may have half of them.
     pub gateway_calls_waiting_max: u64,
     /// Connections per IP address; more are closed. 0: unlimited.
     pub connections_of_address_max: usize,
@@ -152,6 +159,8 @@ impl Default for Limits {
             slices_at_once: (cores / 2).max(cores.min(2)) as u64,
             readers_max: 32,
             long_readers_max: 16,
+            barriers_max: 32_768,
+            leader_calls_max: 4_096,
             long_reads_max: 64,
             long_reads_waiting_max: 16_384,
             passwords_max: (cores as u64 / 2).max(1),
@@ -232,8 +241,6 @@ impl Limits {
 pub(crate) struct Lane {
     /// The reads whose responses are not large yet.
     pub(crate) open: FairSemaphore,
-    /// The permit to wait for `bytes`. Its queue is bounded by the number of reads.
-    pub(crate) entrance: FairSemaphore,
     /// The memory of large responses.
     pub(crate) bytes: FairSemaphore,
     /// The permit to exceed `bytes`.
@@ -241,18 +248,25 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    fn new(limits: &Limits) -> Self {
+    fn new(limits: &Limits, division: &Division) -> Self {
+        let held = |capacity, waiting_max| FairSemaphore::held(capacity, waiting_max, division);
         Self {
-            open: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
-            entrance: FairSemaphore::new(1, limits.answers_waiting_max),
-            bytes: FairSemaphore::new(limits.answer_bytes_max, u64::MAX),
-            overdraft: FairSemaphore::new(1, limits.answers_waiting_max),
+            open: held(limits.long_reads_max, limits.long_reads_waiting_max),
+            bytes: held(limits.answer_bytes_max, limits.answers_waiting_max),
+            // Waiters here hold some of `bytes`.
+            overdraft: FairSemaphore::new(1, u64::MAX, division),
         }
+    }
+
+    /// The reads that wait for `bytes`. The first of them counts as admitted.
+    fn entrance_load(&self) -> Load {
+        let reads = self.bytes.places_taken();
+        Load { used: reads.min(1), waiting: reads.saturating_sub(1) }
     }
 }
 
 /// The queues in which the requests of all clients wait.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Admission {
     /// Slices of long work.
     pub(crate) slices: FairSemaphore,
@@ -265,59 +279,66 @@ pub(crate) struct Admission {
     /// Long reads that need the disk.
     pub(crate) cold: Lane,
     pub(crate) passwords: FairSemaphore,
-    pub(crate) logins: LoginQueues,
+    /// The logins under each name, before they queue for `passwords`.
+    pub(crate) logins: FairSemaphore,
+    pub(crate) barriers: FairSemaphore,
+    pub(crate) leader_calls: FairSemaphore,
     pub(crate) gateway_calls: FairSemaphore,
     pub(crate) client_lists: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
     pub(crate) proposals: FairSemaphore,
+    pub(crate) scans: ScanPace,
     pub(crate) heavy_txns: FairSemaphore,
     pub(crate) write_steps: FairSemaphore,
     pub(crate) kept_pairs: FairSemaphore,
 }
 
 impl Admission {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &Limits, division: &Division) -> Self {
+        let brief = |capacity, waiting_max| FairSemaphore::new(capacity, waiting_max, division);
+        let held = |capacity, waiting_max| FairSemaphore::held(capacity, waiting_max, division);
         Self {
             // Only work that is already admitted asks for slices, so the queue needs no bound.
-            slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
+            slices: brief(limits.slices_at_once, u64::MAX),
             pool: OnceLock::new(),
             // Waiters here are charged to their connection's memory account.
-            readers: FairSemaphore::new(limits.readers_max, u64::MAX),
-            long_readers: FairSemaphore::new(limits.long_readers_max, u64::MAX),
-            warm: Lane::new(limits),
-            cold: Lane::new(limits),
-            passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
-            logins: LoginQueues::new(limits),
-            gateway_calls: FairSemaphore::new(
+            readers: brief(limits.readers_max, u64::MAX),
+            long_readers: brief(limits.long_readers_max, u64::MAX),
+            barriers: held(limits.barriers_max, u64::MAX),
+            leader_calls: held(limits.leader_calls_max, u64::MAX),
+            warm: Lane::new(limits, division),
+            cold: Lane::new(limits, division),
+            passwords: brief(limits.passwords_max, limits.passwords_waiting_max),
+            logins: FairSemaphore::separate(limits.passwords_max, limits.passwords_waiting_max),
+            gateway_calls: held(
                 limits.concurrent_streams_max.into(),
                 limits.gateway_calls_waiting_max,
             ),
             // Waiters here are charged to their connection's memory account.
-            client_lists: FairSemaphore::new(1, u64::MAX),
-            hashes: FairSemaphore::new(limits.hashes_max, limits.hashes_waiting_max),
-            snapshots: FairSemaphore::new(limits.snapshots_max, limits.snapshots_waiting_max),
-            range_streams: FairSemaphore::new(
-                limits.range_streams_max,
-                limits.range_streams_waiting_max,
-            ),
-            proposals: FairSemaphore::shared(
+            client_lists: brief(1, u64::MAX),
+            hashes: held(limits.hashes_max, limits.hashes_waiting_max),
+            snapshots: held(limits.snapshots_max, limits.snapshots_waiting_max),
+            range_streams: held(limits.range_streams_max, limits.range_streams_waiting_max),
+            proposals: FairSemaphore::capped(
                 limits.proposal_bytes_max,
                 limits.proposal_bytes_of_client_max,
                 limits.proposal_bytes_waiting_max,
+                division,
             ),
-            heavy_txns: FairSemaphore::new(1, limits.heavy_txns_waiting_max),
+            heavy_txns: brief(1, limits.heavy_txns_waiting_max),
             // Waiters here are charged to their connection's memory account.
-            write_steps: FairSemaphore::new(limits.write_steps_max, u64::MAX),
-            kept_pairs: FairSemaphore::new(limits.kept_pairs_max, u64::MAX),
+            scans: ScanPace::new(),
+            write_steps: brief(limits.write_steps_max, u64::MAX),
+            kept_pairs: brief(limits.kept_pairs_max, u64::MAX),
         }
     }
 
     /// The load of each queue, by its name.
     pub(crate) fn loads(&self, transport: &ClientTransport) -> Vec<(&'static str, Load)> {
         let mut passwords = self.passwords.load();
-        passwords.waiting += self.logins.waiting();
+        passwords.waiting += self.logins.load().waiting;
         vec![
             ("client_bytes", transport.memory_load()),
             ("slices", self.slices.load()),
@@ -331,13 +352,16 @@ impl Admission {
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),
             ("range_streams", self.range_streams.load()),
-            ("large_answers", self.warm.entrance.load()),
+            ("large_answers", self.warm.entrance_load()),
             ("answer_bytes", self.warm.bytes.load()),
             ("answer_overdraft", self.warm.overdraft.load()),
-            ("cold_large_answers", self.cold.entrance.load()),
+            ("cold_large_answers", self.cold.entrance_load()),
             ("cold_answer_bytes", self.cold.bytes.load()),
             ("cold_answer_overdraft", self.cold.overdraft.load()),
             ("proposals", self.proposals.load()),
+            ("barriers", self.barriers.load()),
+            ("leader_calls", self.leader_calls.load()),
+            ("scans", self.scans.turns.load()),
             ("heavy_txns", self.heavy_txns.load()),
             ("write_steps", self.write_steps.load()),
             ("kept_pairs", self.kept_pairs.load()),

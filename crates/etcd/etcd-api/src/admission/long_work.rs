@@ -1,10 +1,10 @@
 //! Long work for clients: run in slices, scheduled fairly, and canceled when the client leaves.
 //!
 //! A serving thread handles many clients. So long work runs a slice at a time on the thread that
-//! received it, and waits for a turn before each slice. Turns go round-robin to clients, however
-//! many requests each has, and only a few run at a time, so that the threads poll their sockets in
-//! between and the log and the state machine get a processor. A client that leaves drops its
-//! request, and with it the work.
+//! received it, and waits for a turn before each slice. Turns go round-robin to principals,
+//! however many connections and requests each has, and only a few run at a time, so that the threads
+//! poll their sockets in between and the log and the state machine get a processor. A client that
+//! leaves drops its request, and with it the work.
 //!
 //! A slice that needs the disk runs on a [reader](super::readers). It takes a turn too, but gives
 //! that up when it begins to wait.
@@ -30,7 +30,7 @@ use quorate_etcd_proto::{
     etcdserverpb::{RangeResponse, TxnResponse},
     mvccpb::KeyValue,
 };
-use quorate_rpc::admission::{Acquire, ClientId, Permit, QueueFull, yield_to_io};
+use quorate_rpc::admission::{Acquire, Claimant, Permit, QueueFull, yield_to_io};
 
 use super::limits::Admission;
 use crate::backend::ServerError;
@@ -255,7 +255,7 @@ impl Turns {
     pub(crate) fn poll(
         &mut self,
         admission: &Admission,
-        client: ClientId,
+        client: Claimant,
         cx: &mut Context<'_>,
     ) -> Poll<Turn> {
         if std::mem::take(&mut self.rests) {

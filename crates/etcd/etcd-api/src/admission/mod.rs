@@ -4,6 +4,6 @@
 //! The memory budget and the fair semaphore are those of [`quorate_rpc::admission`].
 
 pub(crate) mod limits;
-mod logins;
 pub(crate) mod long_work;
 pub(crate) mod readers;
+mod scans;

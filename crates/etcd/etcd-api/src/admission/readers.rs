@@ -12,7 +12,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use quorate_rpc::admission::{Acquire, ClientId, FairSemaphore, Permit, QueueFull};
+use quorate_rpc::admission::{Acquire, Claimant, FairSemaphore, Permit, QueueFull};
 use tokio::{runtime::Handle, sync::oneshot};
 
 use crate::backend::ServerError;
@@ -61,7 +61,7 @@ impl ReaderQueue {
     pub(crate) fn poll(
         &mut self,
         readers: &FairSemaphore,
-        client: ClientId,
+        client: Claimant,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), QueueFull>> {
         if self.granted.is_none() {

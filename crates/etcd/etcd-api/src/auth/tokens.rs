@@ -20,6 +20,7 @@ use quorate_etcd_kv::{
     Reader,
     auth::{AuthError, Caller},
 };
+use quorate_rpc::admission::Principal;
 use sha2::{Digest, Sha256};
 
 use super::{AuthSettings, recent::Recent};
@@ -51,6 +52,8 @@ struct Known {
     key: Option<Box<[u8]>>,
     /// The revision of users and roles at which its binding last held.
     bound_at: Option<u64>,
+    /// Its principal, with the revision of users and roles and whether they were enforced.
+    principal: Option<((u64, bool), Option<Principal>)>,
 }
 
 impl Known {
@@ -63,6 +66,12 @@ impl Known {
             self.bound_at = revision.filter(|_| holds);
         }
         self.bound_at.is_some()
+    }
+
+    fn principal(&mut self, reader: &Reader) -> Option<Principal> {
+        let state = (reader.auth().revision(), reader.auth().is_enabled());
+        self.principal.take_if(|(known_at, _)| *known_at != state);
+        self.principal.get_or_insert_with(|| (state, principal(reader, &self.claims.caller))).1
     }
 }
 
@@ -79,13 +88,24 @@ impl Tokens {
         token: &str,
         now: Duration,
     ) -> Option<Caller> {
+        self.identify(settings, reader, token, now).map(|(caller, _)| caller)
+    }
+
+    /// The same with its [`principal`].
+    pub(crate) fn identify(
+        &self,
+        settings: &AuthSettings,
+        reader: &Reader,
+        token: &str,
+        now: Duration,
+    ) -> Option<(Caller, Option<Principal>)> {
         self.with_known(settings, reader, token, now, |known| {
             (now < known.claims.end && known.is_bound_to(reader)).then(|| {
                 let claims = &mut known.claims;
                 if settings.jwt.is_none() {
                     claims.end = claims.end.max(now.saturating_add(settings.token_ttl));
                 }
-                claims.caller.clone()
+                (claims.caller.clone(), known.principal(reader))
             })
         })
     }
@@ -120,11 +140,17 @@ impl Tokens {
             None => verify_simple(reader, token),
         };
         let claims = claims.filter(|claims| now < claims.end)?;
-        let mut known = Known { claims, key: key.map(Box::from), bound_at: None };
+        let mut known = Known { claims, key: key.map(Box::from), bound_at: None, principal: None };
         let taken = take(&mut known);
         self.0.lock().insert(digest, known);
         taken
     }
+}
+
+/// The principal of `caller`; `None` if its login has ended, as by a new password.
+pub(crate) fn principal(reader: &Reader, caller: &Caller) -> Option<Principal> {
+    let access = reader.access(Some(caller)).ok()?;
+    Some(Principal::user(&caller.user, reader.auth().is_enabled() && access.root().is_ok()))
 }
 
 /// Whether the cluster's key has to be made before this member can issue a token.

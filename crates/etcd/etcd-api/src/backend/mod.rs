@@ -23,7 +23,9 @@ use quorate_etcd_proto::{
 use quorate_rpc::admission::Permit;
 
 pub use self::error::{MembersError, ServerError};
-use crate::{open_views::OpenViews, tikv::rate_clock_ns, trace::SpanParent, watches::Watches};
+use crate::{
+    Division, open_views::OpenViews, tikv::rate_clock_ns, trace::SpanParent, watches::Watches,
+};
 
 /// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share
 /// one server.
@@ -90,6 +92,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
             }
             Ok(self.reader().access(caller)?.root()?)
         }
+    }
+
+    /// The flag that says whether the newest state has a quota or a rate in force. The default is
+    /// for a backend that supports neither.
+    fn division(&self) -> Division {
+        Division::default()
     }
 
     /// Whether any quota or rate is in force. Every write asks, so a server makes it cheap.

@@ -5,9 +5,12 @@
 //! so a warm read never waits for anything that a cold one holds.
 //!
 //! Large answers are built side by side, each within bytes that it has reserved, and beyond them
-//! while its lane has room. One at a time may overdraw the lane. No read waits with a half-built
-//! answer: it drops that, and starts over when it is admitted. So reads cannot deadlock, and one
-//! that waits pins no state.
+//! while its lane and its principal's share have room. One at a time may overdraw them. No read
+//! waits with a half-built answer: it drops that, and starts over when it is admitted. So reads
+//! cannot deadlock, and one that waits pins no state.
+//!
+//! A wait for a lane's bytes lasts as long as a slow client reads. So no call holds a permit that
+//! others need during that wait.
 
 use quorate_etcd_kv::{Budget, ReadError};
 use quorate_rpc::admission::Permit;
@@ -119,13 +122,10 @@ impl Front {
         let lane = self.lane(source);
         let limits = &self.settings.limits;
         let reserved = limits.reserved_answer_bytes();
-        let first = lane.entrance.try_acquire(self.client, 1);
-        let at_once = first.and_then(|_first| lane.bytes.try_acquire(self.client, reserved));
-        let mut permit = if let Some(permit) = at_once {
+        let mut permit = if let Some(permit) = lane.bytes.try_acquire(self.client, reserved) {
             permit
         } else {
             drop(work);
-            let _first = lane.entrance.acquire(self.client, 1)?.await;
             let permit = lane.bytes.acquire(self.client, reserved)?.await;
             work = begin()?;
             permit
@@ -149,19 +149,33 @@ impl Front {
                 continue;
             }
             permit.set_weight(held);
-            let used = lane.bytes.load().used;
-            if used <= limits.answer_bytes_max || overdraft.is_some() {
+            if overdraft.is_some() || permit.is_within_share() {
                 continue;
             }
             // The last answer that overdrew the lane may not be sent yet.
-            if used.saturating_sub(held) <= limits.answer_bytes_max {
+            if permit.would_be_granted() {
                 overdraft = lane.overdraft.try_acquire(self.client, 1);
             }
             if overdraft.is_none() {
                 drop((work, permit));
-                overdraft = Some(lane.overdraft.acquire(self.client, 1)?.await);
-                permit = lane.bytes.acquire(self.client, reserved)?.await;
+                let (bytes, granted) = self.wait_to_overdraw(lane).await?;
+                permit = bytes;
+                overdraft = Some(granted);
                 work = begin()?;
+            }
+        }
+    }
+
+    /// Waits for the reserved bytes of an answer, and for the permit to exceed them.
+    async fn wait_to_overdraw(&self, lane: &Lane) -> Result<(Permit, Permit), ServerError> {
+        let reserved = self.settings.limits.reserved_answer_bytes();
+        loop {
+            // The read has been admitted once, so it is not refused now.
+            let bytes = lane.bytes.acquire_without_place(self.client, reserved).await;
+            let overdraft = lane.overdraft.acquire(self.client, 1)?.await;
+            // Another answer may have overdrawn the lane meanwhile.
+            if bytes.would_be_granted() {
+                return Ok((bytes, overdraft));
             }
         }
     }

@@ -55,7 +55,7 @@ impl Front {
         if has_own_state || method.rules().permission == Permission::Anybody {
             return None;
         }
-        let begin = || Arc::new(self.for_caller(Some(Caller::certified(name))));
+        let begin = || Arc::new(self.for_certificate(name));
         let front = self.certified.get_or_init(begin);
         front.caller.as_ref().is_some_and(|caller| caller.user == **name).then_some(front)
     }
@@ -79,7 +79,7 @@ impl Front {
         let mut front = self.for_caller(None);
         match credentials {
             None => {}
-            Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name)),
+            Some(Credentials::Certificate(name)) => front = self.for_certificate(&name),
             Some(Credentials::Token(token)) => {
                 if self.authenticator.tokens.is_ahead(
                     &self.settings.auth,
@@ -88,10 +88,11 @@ impl Front {
                 ) && self.backend.leaderless_for().is_none()
                 {
                     // Without a quorum, the local key is used.
-                    let _ = Box::pin(self.backend.read_barrier()).await;
+                    let _ = self.read_barrier().await;
                 }
-                front.caller = Some(self.owner(&self.backend.reader(), &token));
-                self.connection.activity.note_user(front.user());
+                let (caller, claimant) = self.identify_token(&token);
+                front.caller = Some(caller);
+                front.client = claimant;
                 front.token = Some(token);
                 front.reuses_token = is_stream;
             }
@@ -215,7 +216,7 @@ impl Front {
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ServerError> {
         if self.permitted(&wanted).is_err() {
-            Box::pin(self.backend.read_barrier()).await?;
+            self.read_barrier().await?;
             self.permitted(&wanted)?;
         }
         Ok(())
@@ -237,7 +238,7 @@ impl Front {
             if self.permitted_stored(subject, wanted).await.is_ok() {
                 return Ok(());
             }
-            self.backend.read_barrier().await?;
+            self.read_barrier().await?;
             self.permitted_stored(subject, wanted).await
         })
         .await
@@ -287,7 +288,7 @@ impl Users for Front {
     ) -> LayerFuture<'a, Box<dyn CallUser>> {
         let credentials = Credentials::of(headers, self.certified_name(client));
         Box::pin(async move {
-            self.backend.read_barrier().await?;
+            self.read_barrier().await?;
             Ok(Box::new(self.for_credentials(credentials, false).await) as Box<dyn CallUser>)
         })
     }

@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use quorate_rpc::admission::ClientId;
+use quorate_rpc::admission::Claimant;
 
 use super::answers::COLD_READ_BYTES;
 use crate::{backend::ServerError, front::Front};
@@ -52,7 +52,7 @@ impl Front {
     /// [`ServerError::Internal`] if the server stops, or the read panics on a reader.
     pub async fn read_in_slices<F>(
         &self,
-        client: ClientId,
+        client: Claimant,
         begin: impl Fn() -> F,
     ) -> Result<F::Output, ServerError>
     where

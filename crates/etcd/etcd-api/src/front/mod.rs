@@ -7,14 +7,15 @@
 //!
 //! This is the place to limit a write's cost. Once its entry is committed, every member must apply
 //! it, in order and while all later writes wait. So a write that is too large or too expensive is
-//! refused here, and the others wait for permits, which are shared fairly between clients. The
-//! checks here see a state that may be stale; the state machine makes the binding decisions.
+//! refused here, and the others wait for permits, which are shared fairly between principals.
+//! The checks here see a state that may be stale; the state machine makes the binding decisions.
 //!
 //! The steps that the handlers share are in these files:
 //!
 //! | File | Step |
 //! |---|---|
 //! | `gate`, `passwords`, `audit` | identifies the caller, checks its permissions, logs what it changes |
+//! | `principal` | finds the party that the call is charged to |
 //! | `rates` | holds a call to its user's rate, and a put to its quota |
 //! | `layers` | asks the optional features around a request for keys |
 //! | `freshness` | bounds the age of what a serializable read sees |
@@ -28,6 +29,7 @@ pub(crate) mod gate;
 pub(crate) mod layers;
 mod lookups;
 pub(crate) mod passwords;
+mod principal;
 mod rates;
 mod slices;
 pub(crate) mod stream_work;
@@ -41,13 +43,14 @@ use std::{
     },
 };
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_etcd_kv::{Command, Cost, Reply, auth::Caller};
 use quorate_etcd_proto::etcdserverpb::ResponseHeader;
 use quorate_rpc::{
     CallReporting, ClientConnection, ClientInfo, ClientTransport, Status,
     activity::RequestFacts,
-    admission::{ClientId, Load, Permit},
+    admission::{Claimant, Load, Permit, Principal},
     trace::OpenSpan,
 };
 
@@ -73,13 +76,13 @@ use crate::{
 const LIGHT_STEPS_MAX: u64 = 128;
 
 /// One client's handle on the server. It shares the backend, the settings and the metrics with all
-/// others, and has a client id of its own for fair scheduling.
+/// others, and has a claimant of its own for fair scheduling.
 pub struct Front {
     pub(crate) backend: Arc<dyn DynBackend>,
     pub(crate) settings: Arc<ResolvedSettings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
-    pub(crate) client: ClientId,
+    pub(crate) client: Claimant,
     pub(crate) connection: Arc<ClientConnection>,
     /// The leases that were granted over the connection, and are not known to have ended.
     pub(crate) leases: Arc<Mutex<VecDeque<i64>>>,
@@ -117,8 +120,6 @@ struct CostPermits {
     cost: Cost,
     /// Its permits among the expensive writes.
     heavy: Vec<Permit>,
-    /// The memory permit of a large response.
-    answer: Option<Permit>,
 }
 
 /// Counters for lease ids and stream numbers.
@@ -145,17 +146,19 @@ impl Front {
             slow_call: settings.reporting.slow_request,
             tracer: settings.tracer.clone(),
         };
+        let division = backend.division();
+        let admission = Arc::new(Admission::new(&settings.limits, &division));
+        let limits = settings.limits.transport();
         let transport =
-            ClientTransport::new(settings.limits.transport(), reporting, metrics.transport.clone());
+            ClientTransport::divided_by(division, limits, reporting, metrics.transport.clone());
         let connection = Arc::new(transport).connect(ClientInfo::default());
         let age_max = settings.serializable_age_max;
-        let admission = Arc::new(Admission::new(&settings.limits));
         Self {
             backend,
             admission,
             settings: Arc::new(ResolvedSettings::new(settings)),
             metrics,
-            client: connection.id,
+            client: connection.claimant(),
             connection,
             leases: Arc::default(),
             authenticator: Arc::default(),
@@ -180,7 +183,15 @@ impl Front {
 
     /// A front for the client of `connection`.
     pub(crate) fn on_connection(&self, connection: Arc<ClientConnection>) -> Self {
-        Self { client: connection.id, connection, leases: Arc::default(), ..self.for_caller(None) }
+        if let Some(name) = self.certified_name(&connection.info) {
+            connection.owner.note_certificate(self.principal_of(&name));
+        }
+        Self {
+            client: connection.claimant(),
+            connection,
+            leases: Arc::default(),
+            ..self.for_caller(None)
+        }
     }
 
     /// The caller's name; empty if the call names none.
@@ -204,12 +215,17 @@ impl Front {
     /// A front for one call of this client, with a known caller.
     #[must_use]
     pub fn for_caller(&self, caller: Option<Caller>) -> Self {
+        let principal = match &caller {
+            _ if caller == self.caller => self.client.principal,
+            Some(caller) => self.principal_of(&caller.user),
+            None => self.connection.owner.without_token(),
+        };
         Self {
             backend: Arc::clone(&self.backend),
             settings: Arc::clone(&self.settings),
             metrics: Arc::clone(&self.metrics),
             admission: Arc::clone(&self.admission),
-            client: self.client,
+            client: Claimant { principal, ..self.client },
             connection: Arc::clone(&self.connection),
             leases: Arc::clone(&self.leases),
             authenticator: Arc::clone(&self.authenticator),
@@ -229,7 +245,9 @@ impl Front {
     /// A front for a probe.
     #[must_use]
     pub(crate) fn for_probe(&self) -> Self {
-        Self { freshness: None, is_for_probe: true, ..self.for_client() }
+        let front = self.for_client();
+        let client = Claimant { principal: Principal::PROBE, ..front.client };
+        Self { client, freshness: None, is_for_probe: true, ..front }
     }
 
     /// The clients' current use of each of the [`Limits`](crate::Limits), by its name. All are zero
@@ -285,8 +303,8 @@ impl Front {
     /// memory permit.
     ///
     /// The command is refused if it is too large, not permitted, over its user's rate, or would
-    /// block the apply thread for too long. Otherwise it waits for its client's turn. After a
-    /// timeout the outcome is unknown: the entry may still be committed.
+    /// block the apply thread for too long. Otherwise it waits for its principal's turn. After
+    /// a timeout the outcome is unknown: the entry may still be committed.
     pub(crate) async fn propose(
         &self,
         command: Command,
@@ -321,8 +339,7 @@ impl Front {
             let _ends_with_this_block = admitting;
             let mut costly = CostPermits::default();
             if quorate_etcd_kv::is_costly(&command) {
-                costly = Box::pin(self.admit_costly(&command)).await?;
-                permit = costly.answer.take();
+                (costly, permit) = Box::pin(self.admit_costly(&command)).await?;
                 charge = rates::charge_kept(charge, costly.cost.kept_bytes)?;
             }
             // This permit bounds the memory of all proposals in flight.
@@ -350,7 +367,7 @@ impl Front {
     }
 
     /// Bundles the permits that a proposal holds until its answer with the limit of its reply.
-    fn admitted(&self, permit: Permit, CostPermits { cost, heavy, .. }: CostPermits) -> Admitted {
+    fn admitted(&self, permit: Permit, CostPermits { cost, heavy }: CostPermits) -> Admitted {
         // The pairs that the command reads may have grown by the time it is applied, so the limit
         // has some slack. Ranges beyond it are read after the commit.
         let estimate = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
@@ -371,8 +388,11 @@ impl Front {
 
     /// Estimates what a command will scan, return and rewrite, and acquires the permits for that. A
     /// command that scans many keys is admitted alone, and one with a large response when there is
-    /// memory for it. A command beyond the limits is refused.
-    async fn admit_costly(&self, command: &Command) -> Result<CostPermits, ServerError> {
+    /// memory for it. A command beyond the limits is refused. The last permit is the response's.
+    async fn admit_costly(
+        &self,
+        command: &Command,
+    ) -> Result<(CostPermits, Option<Permit>), ServerError> {
         let limits = &self.settings.limits;
         let bytes_max = limits.write_reads_bytes_max;
         let most = Cost {
@@ -390,30 +410,33 @@ impl Front {
         if cost.reply_bytes.max(cost.kept_bytes) > bytes_max {
             return Err(ServerError::ReadsTooMuch(bytes_max));
         }
-        let Admission { heavy_txns, warm, write_steps, kept_pairs, .. } = &*self.admission;
-        let mut heavy = Vec::new();
-        if cost.keys >= limits.heavy_txn_keys {
-            heavy.push(heavy_txns.acquire(self.client, 1)?.await);
-        }
+        let Admission { heavy_txns, warm, scans, write_steps, kept_pairs, .. } = &*self.admission;
+        let steps = cost.steps.max(cost.keys);
         let is_large = cost.reply_bytes >= LARGE_BYTES as u64;
         let answer = if is_large || cost.tells_gone {
             // The response may be large by the time it is applied, so it gets a permit that grows
             // with it.
             let weight = if is_large { cost.reply_bytes } else { 0 };
-            Some(warm.bytes.acquire(self.client, weight)?.await)
+            Some(warm.bytes.acquire_without_place(self.client, weight).await)
         } else {
             None
         };
-        // These permits come last. The wait for a response's memory may take as long as the slowest
-        // client reads, and holding them meanwhile would block other writes.
+        if steps > LIGHT_STEPS_MAX && self.is_divided() {
+            scans.admit(self.client, steps).await;
+        }
+        // These permits come last. The waits above may last as long as this principal's slowest
+        // client reads, and holding them meanwhile would block the writes of others.
+        let mut heavy = Vec::new();
+        if cost.keys >= limits.heavy_txn_keys {
+            heavy.push(heavy_txns.acquire(self.client, 1)?.await);
+        }
         if cost.kept_pairs > 0 {
             heavy.push(kept_pairs.acquire(self.client, cost.kept_pairs)?.await);
         }
-        let steps = cost.steps.max(cost.keys);
         if steps > LIGHT_STEPS_MAX {
             heavy.push(write_steps.acquire(self.client, steps)?.await);
         }
-        Ok(CostPermits { cost, heavy, answer })
+        Ok((CostPermits { cost, heavy }, answer))
     }
 
     /// Waits until the local state may serve a read. A linearizable read waits at a read barrier
@@ -431,12 +454,23 @@ impl Front {
         let _span = if serializable { None } else { self.span("raft.read_index") };
         match &self.freshness {
             Some(freshness) => {
-                let barrier = async { self.backend.read_barrier().await };
+                let barrier = async { self.read_barrier().await };
                 Box::pin(freshness.wait_until_fresh(serializable, barrier)).await
             }
             None if serializable => Ok(()),
-            None => self.backend.read_barrier().await,
+            None => self.read_barrier().await,
         }
+    }
+
+    /// Waits at a read barrier. In a divided cluster, one principal's reads cannot fill the queue.
+    pub(crate) fn read_barrier(&self) -> BoxFuture<'_, Result<(), ServerError>> {
+        if !self.is_divided() {
+            return self.backend.read_barrier();
+        }
+        Box::pin(async {
+            let _place = self.admission.barriers.acquire_without_place(self.client, 1).await;
+            self.backend.read_barrier().await
+        })
     }
 
     /// A number that distinguishes watch streams; it may repeat.

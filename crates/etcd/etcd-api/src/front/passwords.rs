@@ -1,11 +1,12 @@
 //! Hashes and checks passwords with bcrypt: off the serving threads, a few at a time, and fairly
-//! across connections and across users.
+//! across principals and across the names that log in.
 
 use std::{sync::Arc, time::Instant};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use quorate_etcd_kv::auth::AuthError;
+use quorate_rpc::admission::{Claimant, Principal};
 use zeroize::Zeroizing;
 
 use super::Front;
@@ -57,7 +58,9 @@ pub(crate) async fn verify_password(
     let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
     let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);
     // Many connections that retry one user's old password hold only that user's place in the queue.
-    let _own_turn = front.admission.logins.of(user).acquire(front.client, 1)?.await;
+    // Whether the name is a user's makes no difference, so the wait does not reveal that.
+    let claimed = Claimant { principal: Principal::user(user, false), ..front.client };
+    let _own_turn = front.admission.logins.acquire(claimed, 1)?.await;
     // The whole check runs in turn: an earlier answer would let a client that fills the queue try
     // passwords at no cost.
     let verdict = aside(front, move || {

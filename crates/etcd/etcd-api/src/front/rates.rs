@@ -71,7 +71,7 @@ impl Front {
         if self.site_layer()?.is_some() || !self.look_up(command, exceeds).await?? {
             return Ok(());
         }
-        self.backend.read_barrier().await?;
+        self.read_barrier().await?;
         if !self.look_up(command, exceeds).await?? {
             return Ok(());
         }

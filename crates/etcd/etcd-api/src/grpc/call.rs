@@ -140,6 +140,7 @@ fn answer(
             front = known;
         } else if credentials.is_some() || method.is_audited() {
             front = Arc::new(front.for_call(method, credentials).await);
+            call.charge_to(front.client.principal);
         }
         let audited = method.is_audited().then(|| Audited::begin(&front, method));
         let mut timed = sampled::begin(&front, method, &call);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, Privilege, ROOT};
+use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, Privilege};
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use crate::{
@@ -27,7 +27,7 @@ pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, Server
         || matches!(&change, AuthChange::UserGrantRole(it) if is_reserved(&it.role))
         || matches!(&change, AuthChange::RoleAdd(name) if is_reserved(name));
     if has_later_form && !front.backend.reader().auth().tenants().is_in_force() {
-        front.backend.read_barrier().await?;
+        front.read_barrier().await?;
     }
     let auth = Arc::clone(front.backend.reader().auth());
     if matches!(&change, AuthChange::RoleAdd(name) if auth.is_built_in(name)) {
@@ -101,14 +101,14 @@ pub async fn authenticate(
     if !is_correct? {
         return Err(AuthError::Failed.into());
     }
-    front.connection.activity.note_user(&user);
+    front.note_user(&user, front.principal_of(&user));
     let settings = &front.settings.auth;
     let mut reader = front.backend.reader();
     // A rise of the feature level may discard the key that the first round has found or made.
     for _ in 0..2 {
         if tokens::lacks_key(settings, &reader) {
             let key = AuthChange::TokenKey(random::<32>()?.to_vec().into());
-            front.for_caller(Some(Caller::certified(ROOT))).propose(key.into()).await?;
+            front.acting_as_root().propose(key.into()).await?;
             reader = front.backend.reader();
         }
     }

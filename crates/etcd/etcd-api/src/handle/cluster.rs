@@ -31,7 +31,7 @@ pub async fn member_list(
     request: MemberListRequest,
 ) -> Result<MemberListResponse, ServerError> {
     if request.linearizable {
-        front.backend.read_barrier().await?;
+        front.read_barrier().await?;
         front.check_user()?;
     }
     let members = members(front).await?;
@@ -84,7 +84,7 @@ pub(crate) async fn member_remove_as(
         let table = |front: &Front, (): &()| front.backend.reader().store_table();
         if front.look_up(&(), table).await??.is_some() {
             // The table must show an earlier removal that another member has answered.
-            front.backend.read_barrier().await?;
+            front.read_barrier().await?;
         }
         let others = |front: &Front, id: &u64| {
             other_store_members(&front.backend.reader(), &front.backend.members(), *id)
@@ -208,7 +208,7 @@ async fn make(
     let id =
         front.backend.change_members_relying_on(front.caller.as_ref(), change, relies_on).await?;
     // A member that removed itself can no longer reach a quorum, and returns its local list.
-    let _ = front.backend.read_barrier().await;
+    let _ = front.read_barrier().await;
     Ok((id, members(front).await.map_err(ServerError::after_apply)?))
 }
 

@@ -19,7 +19,7 @@ use quorate_etcd_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use quorate_rpc::admission::Charge;
+use quorate_rpc::admission::{Charge, may_hold};
 use tokio_stream::Stream;
 
 use crate::{
@@ -108,9 +108,9 @@ async fn check_lease_count(front: &Front) -> Result<(), ServerError> {
 fn has_share(front: &Front) -> bool {
     let count = front.backend.lease_count();
     let free = front.settings.limits.leases_max.saturating_sub(count);
-    let is_shared =
-        || front.caller.is_some() && front.backend.reader().auth().tenants().has_limits();
-    free > 0 && (free > count || !is_shared() || free > front.backend.lease_count_of(front.user()))
+    let is_shared = front.caller.is_some() && front.is_divided();
+    let held = if is_shared { front.backend.lease_count_of(front.user()) } else { 0 };
+    may_hold(held as u64, free as u64)
 }
 
 fn ended_leases(front: &Front, ids: &[i64]) -> Result<Vec<i64>, ReadError> {
@@ -148,7 +148,7 @@ pub async fn keep_alive(
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
     front.permit_stored(ids.as_slice(), may_renew).await?;
     let header = Some(front.header());
-    let ttls = front.backend.leases_renew(ids.clone()).await?;
+    let ttls = ask_leader(front, front.backend.leases_renew(ids.clone())).await?;
     // Finding a leader may have taken seconds.
     front.permitted_stored(ids.as_slice(), may_renew).await?;
     let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
@@ -157,6 +157,15 @@ pub async fn keep_alive(
         ttl: ttl.unwrap_or(0),
     };
     Ok(ids.into_iter().zip(ttls).map(answer).collect())
+}
+
+/// Runs a call to the leader. In a divided cluster, one principal's calls cannot fill its queue.
+async fn ask_leader<T>(front: &Front, call: impl Future<Output = T>) -> T {
+    if !front.is_divided() {
+        return call.await;
+    }
+    let _place = front.admission.leader_calls.acquire_without_place(front.client, 1).await;
+    call.await
 }
 
 /// Renews the leases before the first one that may be refused, or else that one. Also returns the
@@ -197,18 +206,18 @@ pub(crate) async fn time_to_live_with_permit(
     };
     front.permit_stored(&request, may_ask).await?;
     let mut known = if front.lease_clock().is_some() {
-        front.backend.read_barrier().await?;
+        front.read_barrier().await?;
         let stored = |front: &Front, id: &i64| {
             front.lease_clock().map_or(Ok(None), |clock| clock.stored_time_to_live(*id))
         };
         front.look_up(&id, stored).await??
     } else {
-        front.backend.lease_time_to_live(id).await?
+        ask_leader(front, front.backend.lease_time_to_live(id)).await?
     };
     front.check_user()?;
     let mut keys = PermittedResponse { response: Vec::new(), permit: None };
     if request.keys && known.is_some() {
-        front.backend.read_barrier().await?;
+        front.read_barrier().await?;
         let begin = || {
             let reader = front.permitted(|_| Ok(()))?;
             let caller = front.caller.clone();

@@ -5,7 +5,6 @@
 //!
 //! Source: client-go `tikv/kv.go` (`createEtcdKV`) and `tikv/safepoint.go`.
 
-use quorate_etcd_kv::auth::{Caller, ROOT};
 use quorate_etcd_proto::{
     etcdserverpb::{RangeRequest, RangeResponse},
     mvccpb::KeyValue,
@@ -20,7 +19,7 @@ pub const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
 /// The front for one of the two calls, if this gRPC client may use TiKV's API.
 pub(crate) fn exempt(front: &Front) -> Option<Front> {
     let is_admitted = front.settings.tikv.as_ref()?.admits(&front.connection.info);
-    is_admitted.then(|| front.for_caller(Some(Caller::certified(ROOT))))
+    is_admitted.then(|| front.acting_as_root())
 }
 
 /// Whether `request` asks for the present safe point and for nothing else.

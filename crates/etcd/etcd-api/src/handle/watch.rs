@@ -102,13 +102,13 @@ pub struct WatchSession<R> {
     summary: Arc<StreamSummary>,
     /// Responses that are prepared and not yet sent.
     ready: VecDeque<WatchMessage>,
-    /// The bytes that this client holds across all its streams.
-    share: Arc<Share>,
+    /// The bytes that its connection and its principal hold across all their streams.
+    share: Share,
     /// The approximate bytes of `ready`, plus those that the stream pulled and has not delivered.
     held_bytes: usize,
     /// The number of its watchers that are counted as catching up.
     behind: usize,
-    /// The number of its watchers that are counted against its user's share.
+    /// The number of its watchers that are counted against its principal's share.
     held_watchers: usize,
     turns: Turns,
     /// The next poll runs on a reader.
@@ -147,7 +147,7 @@ impl<R> WatchSession<R> {
             requests_open: true,
             interval: spread(interval, front.next_stream_number()),
             id: stream.id(),
-            summary: watches.list(front.client, stream.id()),
+            summary: watches.list(front.client.connection, stream.id()),
             stream: Some(stream),
             slot,
             ready: VecDeque::new(),
@@ -219,8 +219,8 @@ impl<R> Drop for WatchSession<R> {
         let watches = self.front.backend.watches();
         watches.shares().hold(&self.share, self.held_bytes, 0);
         watches.shares().close(self.front.client);
-        watches.holdings.update(self.front.user(), &mut self.held_watchers, 0);
-        watches.unlist(self.front.client, self.id);
+        watches.count_watchers(self.front.client, &mut self.held_watchers, 0);
+        watches.unlist(self.front.client.connection, self.id);
         self.front.metrics.watchers_behind.shift(self.behind, 0);
         self.front.metrics.watch_events_pending.shift(events_in(&self.ready), 0);
         if let Some(stream) = self.stream.take() {
@@ -285,8 +285,12 @@ where
             stream.handle(hub, request);
             limit
         });
-        let holdings = &self.front.backend.watches().holdings;
-        holdings.update(self.front.user(), &mut self.held_watchers, stream.living_watchers());
+        let watches = self.front.backend.watches();
+        watches.count_watchers(
+            self.front.client,
+            &mut self.held_watchers,
+            stream.living_watchers(),
+        );
         if stream.living_watchers() != living {
             self.summary.note_watchers(stream);
         } else if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
@@ -299,8 +303,12 @@ where
     fn update_charge(&mut self) {
         let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
         if let Some(stream) = self.stream.as_ref().filter(|_| self.held_watchers > watchers) {
-            let holdings = &self.front.backend.watches().holdings;
-            holdings.update(self.front.user(), &mut self.held_watchers, stream.living_watchers());
+            let watches = self.front.backend.watches();
+            watches.count_watchers(
+                self.front.client,
+                &mut self.held_watchers,
+                stream.living_watchers(),
+            );
         }
         self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
         let events: usize = self.ready.iter().map(|message| message.parts().len()).sum();
@@ -348,7 +356,7 @@ where
             }
             self.permitted_at = reader.auth().revision();
         }
-        let is_full = watches.shares().is_full(&self.share);
+        let is_full = watches.shares().is_full(&self.share, self.front.is_divided());
         let permit = self.reader.take();
         let batch_bytes = match permit {
             _ if is_full => 1,

@@ -15,7 +15,7 @@ use crate::{errors::status_of, front::Front};
 pub(super) fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
     let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
     let error = match front.permitted(|access| access.keys(Right::Read, key, &create.range_end)) {
-        Ok(reader) => return share_refusal(front, &reader, create),
+        Ok(_) => return share_refusal(front, create),
         Err(error) => error,
     };
     let status = status_of(&error.into());
@@ -62,10 +62,8 @@ pub(super) fn cancel_forbidden(
     Ok(has_canceled)
 }
 
-fn share_refusal(front: &Front, reader: &Reader, create: &WatchCreateRequest) -> Option<String> {
-    let watches = front.backend.watches();
-    let is_at_share = reader.auth().tenants().has_limits()
-        && watches.holdings.is_at_share(front.user(), watches.stats().watchers);
+fn share_refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
+    let is_at_share = front.is_divided() && !front.backend.watches().may_add_watcher(front.client);
     is_at_share.then(|| {
         report_refusal(front, RefusalKind::TooMany, create, MEMBER_IS_FULL);
         MEMBER_IS_FULL.to_owned()

@@ -110,7 +110,7 @@ async fn call(
             "a call is a POST with the header {CALL_HEADER}"
         )));
     }
-    let turn = front.admission.gateway_calls.acquire(front.client, 1);
+    let turn = front.admission.gateway_calls.acquire(front.claimant_of(&head.headers), 1);
     let _place = turn.map_err(ServerError::from)?.await;
     // Check before the body, so that an unauthorized body is not read; and again after it and after
     // the answer, since both may take long.

@@ -8,7 +8,6 @@
 //! answers the writes of that state. Nothing here waits for a client.
 
 mod history;
-mod holdings;
 pub(crate) mod listing;
 pub(crate) mod shares;
 
@@ -24,11 +23,10 @@ use quorate_etcd_kv::{
     Reader, RevisionEvents,
     watch::{StreamId, WatchHub, WatchLimits, WatchStats, WatchStream},
 };
-use quorate_rpc::admission::ClientId;
+use quorate_rpc::admission::{Claimant, ClientId, Holdings, may_hold};
 
 use self::{
     history::{CachedHistory, HistoryCache},
-    holdings::Holdings,
     listing::{ClientWatches, StreamList, StreamSummary},
     shares::Shares,
 };
@@ -40,7 +38,8 @@ pub struct Watches {
     history: HistoryCache,
     shares: Shares,
     listed: StreamList,
-    pub(crate) holdings: Holdings,
+    watchers: Mutex<Holdings>,
+    watchers_max: u64,
 }
 
 /// The size of the cache shared by watches that read the same previous values or the same part of
@@ -72,7 +71,8 @@ impl Watches {
     pub fn new(revision: i64, limits: WatchLimits) -> Self {
         Self {
             shares: Shares::new(HELD_BYTES_MAX, limits.pull_bytes_max as u64),
-            holdings: Holdings::new(limits.watchers_max),
+            watchers: Mutex::default(),
+            watchers_max: limits.watchers_max as u64,
             hub: Mutex::new(WatchHub::new(revision, limits)),
             slots: Mutex::default(),
             listed: StreamList::default(),
@@ -95,6 +95,22 @@ impl Watches {
     /// The per-client accounting of unsent bytes.
     pub(crate) fn shares(&self) -> &Shares {
         &self.shares
+    }
+
+    /// Records that one stream of `claimant` has gone from `counted` watchers to `now`.
+    pub(crate) fn count_watchers(&self, claimant: Claimant, counted: &mut usize, now: usize) {
+        let before = std::mem::replace(counted, now);
+        if before != now {
+            let mut watchers = self.watchers.lock();
+            watchers.add(claimant, now as u64);
+            watchers.remove(claimant, before as u64);
+        }
+    }
+
+    /// Whether the claimant's principal holds fewer watchers than are free.
+    pub(crate) fn may_add_watcher(&self, claimant: Claimant) -> bool {
+        let free = self.watchers_max.saturating_sub(self.stats().watchers as u64);
+        may_hold(self.watchers.lock().of_principal(claimant.principal), free)
     }
 
     /// History as `reader` shows it, through the shared cache.

@@ -488,7 +488,7 @@ fn sliced_read_starts_over_on_readers_even_if_it_ignores_the_refusal() {
             bytes
         }
     };
-    let client = Arc::new(ClientTransport::default()).connect(ClientInfo::default()).id;
+    let client = Arc::new(ClientTransport::default()).connect(ClientInfo::default()).claimant();
     let mut read = ask(&front, async move |front| front.read_in_slices(client, begin).await);
     assert_eq!(disk.until(|| poll(&mut read)).unwrap(), 3 * VALUE_BYTES);
     assert_idle(&front);

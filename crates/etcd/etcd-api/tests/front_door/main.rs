@@ -25,6 +25,7 @@ mod kv;
 mod lease;
 mod limits;
 mod maintenance;
+mod principals;
 mod privileges;
 mod rates;
 mod raw;

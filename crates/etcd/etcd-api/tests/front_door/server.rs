@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_api::{
-    Settings,
+    Division, Settings,
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, ServerError, SnapshotStream,
         Status as ServerStatus,
@@ -46,6 +46,7 @@ struct Inner {
     reader: RwLock<Reader>,
     lessor: Mutex<Lessor>,
     watches: Arc<Watches>,
+    division: Division,
     views: Arc<OpenViews>,
     leaderless_since: Mutex<Option<Instant>>,
     /// Applied as soon as the next reader is taken.
@@ -59,6 +60,8 @@ struct Inner {
     proposals_kept: Mutex<Option<Vec<Admitted>>>,
     /// Proposals wait while this is locked for writing.
     proposal_gate: tokio::sync::RwLock<()>,
+    /// The same for renewals.
+    renewal_gate: tokio::sync::RwLock<()>,
     /// Committed, and applied at a later wait for the quorum: after so many others.
     unapplied: Mutex<Option<(usize, Command)>>,
     /// The next wait for the quorum lasts until this is closed.
@@ -85,7 +88,10 @@ impl Memory {
         let reader = store.reader();
         let mut lessor = Lessor::new(reader.leases().unwrap(), 300);
         lessor.promote(0, 0, 1);
+        let division = Division::default();
+        division.set(reader.auth().tenants().has_limits());
         Self(Arc::new(Inner {
+            division,
             views: Arc::default(),
             watches: Arc::new(Watches::new(reader.revision(), limits)),
             reader: RwLock::new(reader),
@@ -99,6 +105,7 @@ impl Memory {
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
             proposal_gate: tokio::sync::RwLock::new(()),
+            renewal_gate: tokio::sync::RwLock::new(()),
             unapplied: Mutex::new(None),
             stall: Mutex::new(None),
             defragmenting: tokio::sync::Mutex::new(()),
@@ -131,6 +138,11 @@ impl Memory {
     /// Proposals wait until the guard is dropped, and are applied then.
     pub(crate) fn delay_proposals(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
         self.0.proposal_gate.try_write().unwrap()
+    }
+
+    /// Renewals wait until the guard is dropped.
+    pub(crate) fn delay_renewals(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
+        self.0.renewal_gate.try_write().unwrap()
     }
 
     /// Commits `command` elsewhere during the wait for the quorum that follows `skipped` others.
@@ -248,6 +260,7 @@ impl Memory {
         while store.is_counting_usage() {
             store.count_usage_within(&mut Budget::unlimited()).unwrap();
         }
+        self.0.division.set(store.reader().auth().tenants().has_limits());
         *self.0.reader.write().unwrap() = store.reader();
         self.0.watches.publish(&output.revisions);
         let now = self.now_ns();
@@ -389,6 +402,9 @@ impl Backend for Memory {
 
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
         self.needs_leader()?;
+        if self.0.renewal_gate.try_read().is_err() {
+            drop(self.0.renewal_gate.read().await);
+        }
         self.0.renewals.fetch_add(1, Relaxed);
         let now = self.now_ns();
         let mut lessor = self.0.lessor.lock().unwrap();
@@ -408,6 +424,10 @@ impl Backend for Memory {
 
     fn layers(&self) -> Option<&dyn BackendLayers> {
         Some(self)
+    }
+
+    fn division(&self) -> Division {
+        self.0.division.clone()
     }
 
     fn lease_count(&self) -> usize {

@@ -194,7 +194,6 @@ fn failing_logins_of_one_user_hold_one_place_in_the_queue() {
     narrow_runtime().block_on(unconstrained(async {
         let busy = occupy_blocking_thread();
         let mut logins: Vec<_> = (0..20).map(|_| log_in("owner", "old")).collect();
-        // Names share a queue by a random hash. These three never all share the owner's.
         logins.extend(["reader", "writer", "stranger"].map(|name| log_in(name, name)));
         let waiting = FuturesUnordered::new();
         for mut login in logins {

@@ -498,7 +498,7 @@ impl KvMachine {
 
     /// Charges the rates of this member's clients with what their commands have stored.
     fn settle_charges(&self, local_sequences: &[Option<u64>], stored_bytes: &[usize]) {
-        if !self.shared.state.has_limits.load(Relaxed) {
+        if !self.shared.state.division.is_divided() {
             return;
         }
         for (sequence, bytes) in local_sequences.iter().zip(stored_bytes) {

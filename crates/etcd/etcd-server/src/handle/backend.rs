@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorate_etcd_api::{
+    Division,
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, Replication,
         ServerError, SnapshotStream, Status,
@@ -399,7 +400,11 @@ impl Backend for Handle {
     }
 
     fn has_limits(&self) -> bool {
-        self.0.state.has_limits.load(Relaxed)
+        self.0.state.division.is_divided()
+    }
+
+    fn division(&self) -> Division {
+        self.0.state.division.clone()
     }
 
     fn lease_count_of(&self, user: &str) -> usize {

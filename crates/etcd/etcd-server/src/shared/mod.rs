@@ -51,7 +51,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use quorate_engine::{FileImport, Table};
 use quorate_etcd_api::{
-    backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
+    Division, backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
 };
 use quorate_etcd_kv::{
     AUTHOR_FIELD_BYTES_MAX, Command, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, Lessor, Reader,
@@ -287,8 +287,8 @@ pub(crate) struct Published {
     pub(crate) level: AtomicU8,
     /// The quota in force in that state.
     pub(crate) quota_bytes: AtomicU64,
-    /// Whether any quota or rate is in force in that state.
-    pub(crate) has_limits: AtomicBool,
+    /// Whether that state has a quota or a rate in force.
+    pub(crate) division: Division,
     /// Whether this member repairs table files by the rows of a peer.
     pub(crate) takes_rows: bool,
 }

@@ -13,7 +13,6 @@ mod log_limit;
 
 use std::{
     fmt,
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     net::SocketAddr,
     sync::{
         OnceLock,
@@ -30,7 +29,10 @@ pub use self::{
     audit::{AuditLine, CLIENT_GONE},
     list::ClientList,
 };
-use crate::{ClientConnection, ClientInfo, admission::ClientId};
+use crate::{
+    ClientConnection, ClientInfo,
+    admission::{ClientId, Principal},
+};
 
 /// The bytes of a key, a name or a user agent that are kept or logged.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -182,12 +184,9 @@ impl ClientActivity {
         self.calls.fetch_add(count, Relaxed);
     }
 
-    /// Records the user whom a call has proved to be.
-    pub fn note_user(&self, user: &str) {
-        if user.is_empty() {
-            return;
-        }
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(user);
+    /// Records the user whom a call has proved to be, and whose principal is `principal`.
+    pub fn note_user(&self, user: &str, principal: Principal) {
+        let hash = principal.identity();
         if self.user_hash.load(Relaxed) != hash {
             let mut record = self.record.lock();
             record.user = cut_name(user).into();
@@ -322,7 +321,7 @@ mod tests {
         let request = RequestFacts { method: "Put", user: &long, key, range_end: key };
         let headers = HeaderMap::from_iter([(USER_AGENT, "a".repeat(1000).try_into().unwrap())]);
         connection.activity.count_request(None, &headers);
-        connection.activity.note_user(&long);
+        connection.activity.note_user(&long, Principal::user(&long, false));
         connection.report_refusal(RefusalKind::Denied, request, &long);
         let record = connection.activity.read(Clone::clone);
         let refused = record.last_refused.unwrap();

@@ -3,14 +3,16 @@
 //! Memory that the server holds for a client is [charged](Charge) to its connection's
 //! [`MemoryAccount`]: open calls, requests, unsent responses. A charge never waits and never fails.
 //! When the sum exceeds the budget, the largest connections are evicted until nine tenths are left,
-//! so a connection with less than an equal share is never evicted.
+//! so a connection with less than an equal share is never evicted. In a divided cluster each evicted
+//! connection is the largest of the largest principal, and root is spared while it holds no more
+//! than half of the budget.
 //!
 //! Each account moves the sum in steps of [`STEP_BYTES`], so a small call touches no shared state.
 //!
 //! See `docs/decisions/0030-one-budget-for-all-connections.md`.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, BinaryHeap, btree_map::Entry},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -21,7 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{ClientId, Load};
+use super::{ClientId, ConnectionOwner, Division, Load, Principal};
 
 /// A request or a response of up to this size is covered by the charge of its call.
 pub(crate) const SMALL_BYTES: usize = 1 << 10;
@@ -34,6 +36,7 @@ pub const SHARED_BYTES_MIN: usize = 4 << 10;
 #[derive(Debug, Default)]
 pub struct MemoryBudget {
     bytes_max: usize,
+    division: Division,
     /// Briefly negative when one thread subtracts what another has not added yet.
     bytes: AtomicIsize,
     accounts: Mutex<BTreeMap<ClientId, Weak<MemoryAccount>>>,
@@ -54,6 +57,7 @@ struct Holders(BTreeMap<(usize, usize), usize>);
 pub struct MemoryAccount {
     budget: Arc<MemoryBudget>,
     client: ClientId,
+    owner: Arc<ConnectionOwner>,
     own_bytes: AtomicUsize,
     shared_bytes: AtomicUsize,
     /// The number of charges that hold each shared piece.
@@ -78,14 +82,27 @@ pub struct Charge {
 impl MemoryBudget {
     /// A budget of `bytes_max` without accounts.
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, ..Self::default() })
+        Self::divided_by(Division::default(), bytes_max)
     }
 
-    /// An empty account.
+    pub(crate) fn divided_by(division: Division, bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { bytes_max, division, ..Self::default() })
+    }
+
+    /// An empty account of a client without a user or an address.
     pub fn open(self: &Arc<Self>, client: ClientId) -> Arc<MemoryAccount> {
+        self.open_for(client, Arc::default())
+    }
+
+    pub(crate) fn open_for(
+        self: &Arc<Self>,
+        client: ClientId,
+        owner: Arc<ConnectionOwner>,
+    ) -> Arc<MemoryAccount> {
         let account = Arc::new(MemoryAccount {
             budget: Arc::clone(self),
             client,
+            owner,
             own_bytes: 0.into(),
             shared_bytes: 0.into(),
             shared: Mutex::default(),
@@ -127,12 +144,13 @@ impl MemoryBudget {
         let Some(_alone) = self.evictor.try_lock() else { return };
         let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
         let (leaving, mut staying): (Vec<_>, Vec<_>) =
-            accounts.iter().partition(|it| it.is_evicted());
+            accounts.iter().map(|it| &**it).partition(|it| it.is_evicted());
         staying.sort_by_cached_key(|it| it.held_bytes());
+        let mut victims = Victims::new(self, staying);
         let leaving_bytes: usize = leaving.iter().map(|it| it.held_bytes()).sum();
         let mut left_bytes = self.held_bytes().saturating_sub(leaving_bytes);
         while left_bytes > self.bytes_max - self.bytes_max / 10
-            && let Some(largest) = staying.pop()
+            && let Some(largest) = victims.next()
         {
             let held_bytes = largest.held_bytes();
             left_bytes = left_bytes.saturating_sub(held_bytes);
@@ -142,6 +160,67 @@ impl MemoryBudget {
         }
         self.slack_bytes.store(self.bytes_max.saturating_sub(left_bytes).cast_signed(), Relaxed);
     }
+}
+
+/// The accounts in the order of their eviction.
+struct Victims<'a> {
+    /// The accounts of each principal, the largest last. One group if the cluster is not divided.
+    groups: Vec<(Principal, Vec<&'a MemoryAccount>)>,
+    /// For each group: whether it is not spared, its bytes, and its index.
+    order: BinaryHeap<(bool, usize, usize)>,
+    spared_bytes_max: usize,
+}
+
+impl<'a> Victims<'a> {
+    /// `accounts` are sorted by size.
+    fn new(budget: &MemoryBudget, accounts: Vec<&'a MemoryAccount>) -> Self {
+        let is_divided = budget.division.is_divided();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for account in accounts {
+            let principal =
+                if is_divided { account.owner.principal() } else { Principal::default() };
+            groups.entry(principal).or_default().push(account);
+        }
+        let sizes: Vec<_> = groups.values().map(|accounts| bytes_together(accounts)).collect();
+        let mut victims = Self {
+            groups: groups.into_iter().collect(),
+            order: BinaryHeap::new(),
+            spared_bytes_max: budget.bytes_max / 2,
+        };
+        for (index, bytes) in sizes.into_iter().enumerate() {
+            victims.rank(index, bytes);
+        }
+        victims
+    }
+
+    fn rank(&mut self, index: usize, bytes: usize) {
+        if let Some((principal, _)) = self.groups.get(index).filter(|(_, left)| !left.is_empty()) {
+            let is_spared = principal.is_root() && bytes <= self.spared_bytes_max;
+            self.order.push((!is_spared, bytes, index));
+        }
+    }
+
+    fn next(&mut self) -> Option<&'a MemoryAccount> {
+        loop {
+            let (_, bytes, index) = self.order.pop()?;
+            let largest = self.groups.get_mut(index)?.1.pop()?;
+            // Closing a connection that holds nothing frees nothing, and its group has no larger.
+            if largest.held_bytes() > 0 {
+                self.rank(index, bytes.saturating_sub(largest.held_bytes()));
+                return Some(largest);
+            }
+        }
+    }
+}
+
+/// The bytes of `accounts`, in which a piece that several of them hold counts once.
+fn bytes_together(accounts: &[&MemoryAccount]) -> usize {
+    let mut pieces = BTreeSet::new();
+    for account in accounts {
+        pieces.extend(account.shared.lock().0.keys().copied());
+    }
+    let own_bytes: usize = accounts.iter().map(|it| it.own_bytes.load(Relaxed)).sum();
+    own_bytes + pieces.iter().map(|(_, len)| len).sum::<usize>()
 }
 
 impl Holders {
@@ -277,6 +356,57 @@ mod tests {
         assert_eq!(evicted(), [true, true, false]);
         drop((charges, accounts));
         assert_eq!((budget.bytes.load(Relaxed), budget.accounts.lock().len()), (0, 0));
+    }
+
+    /// Charges these steps, each on a connection of that user, against a budget of 100 steps.
+    /// Returns the positions of the evicted connections.
+    fn evicted_of(is_divided: bool, connections: &[(&str, usize)]) -> Vec<usize> {
+        let budget = MemoryBudget::new(100 * STEP_BYTES);
+        budget.division.set(is_divided);
+        let charge = |(client, (user, steps)): (u64, &(&str, usize))| {
+            account_of(&budget, client, user).charge(steps * STEP_BYTES)
+        };
+        let charges: Vec<_> = (0..).zip(connections).map(charge).collect();
+        (0..charges.len()).filter(|at| charges[*at].account.is_evicted()).collect()
+    }
+
+    fn account_of(budget: &Arc<MemoryBudget>, client: u64, user: &str) -> Arc<MemoryAccount> {
+        let account = budget.open(client);
+        account.owner.note_token(Some(Principal::user(user, user == "root")));
+        account
+    }
+
+    #[test]
+    fn divided_cluster_evicts_the_largest_connections_of_the_largest_principal() {
+        let mut connections = vec![("blue", 30), ("red", 8), ("red", 7)];
+        connections.extend([("red", 4); 14]);
+        assert_eq!(evicted_of(true, &connections), [1, 2]);
+        assert_eq!(evicted_of(false, &connections), [0]);
+        // Red is no longer the largest once it has lost one connection.
+        let mut connections = vec![("blue", 40), ("blue", 9), ("red", 7)];
+        connections.extend([("red", 5); 9]);
+        assert_eq!(evicted_of(true, &connections), [0, 2]);
+    }
+
+    #[test]
+    fn root_is_spared_while_it_holds_half_of_the_budget() {
+        assert_eq!(evicted_of(true, &[("root", 50), ("idle", 0), ("red", 31), ("blue", 20)]), [2]);
+        assert_eq!(evicted_of(true, &[("root", 51), ("red", 30), ("blue", 20)]), [0]);
+    }
+
+    #[test]
+    fn value_on_many_connections_weighs_once_on_their_principal() {
+        let budget = MemoryBudget::new(100 * STEP_BYTES);
+        budget.division.set(true);
+        let value = Bytes::from(vec![0; 10 * STEP_BYTES]);
+        let watchers: Vec<_> = (0..30)
+            .map(|client| account_of(&budget, client, "blue").charge_piece(&value))
+            .collect();
+        let distinct: Vec<_> = (30..40)
+            .map(|client| account_of(&budget, client, "red").charge_piece(&value.to_vec().into()))
+            .collect();
+        assert!(!watchers.iter().any(|it| it.account.is_evicted()));
+        assert_eq!(distinct.iter().filter(|it| it.account.is_evicted()).count(), 2);
     }
 
     #[test]

@@ -1,14 +1,20 @@
 //! Admission control: how much memory clients may hold, and in which order they are served.
+//!
+//! Everything here is charged to a [`Principal`], and within it to a connection.
 
 mod fair;
+mod holdings;
 mod memory;
 mod principal;
+mod sharing;
+mod turns;
 
 use std::task::Context;
 
 pub(crate) use self::memory::SMALL_BYTES;
 pub use self::{
     fair::{Acquire, FairSemaphore, Load, Permit, QueueFull},
+    holdings::Holdings,
     memory::{Charge, MemoryAccount, MemoryBudget, SHARED_BYTES_MIN},
     principal::{Claimant, ClientId, ConnectionOwner, Division, Principal, may_hold},
 };

@@ -70,10 +70,10 @@ fn hash(value: impl Hash) -> u64 {
 /// The principal of a call, and the connection on which the call came.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claimant {
-    /// Queues take turns by this first.
-    pub principal: Principal,
     /// The connections of one principal take turns with each other.
     pub connection: ClientId,
+    /// Queues take turns by this first.
+    pub principal: Principal,
 }
 
 /// Whether the cluster is divided between tenants, which it is once it has a quota or a rate. Only
@@ -100,7 +100,7 @@ impl Division {
 ///
 /// A connection belongs to the user of its tokens. Without a valid token, or once it has carried
 /// the tokens of two users as a proxy does, it belongs to its certificate's name or its address.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ConnectionOwner {
     /// The principal by its certificate or address.
     own: AtomicU64,

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     CallFuture, ClientConnection, ReplyBody, RequestBody, ServiceLimits,
     activity::RequestFacts,
-    admission::Charge,
+    admission::{Charge, Principal},
     metrics::MethodMetrics,
     trace::{OpenSpan, SpanParent},
 };
@@ -54,6 +54,12 @@ impl GrpcCall {
     /// The connection on which the call came.
     pub fn connection(&self) -> &Arc<ClientConnection> {
         &self.reader.connection
+    }
+
+    /// Charges the messages that arrive in parts to `principal`, and not to that of the connection,
+    /// which may carry the calls of several users.
+    pub fn charge_to(&mut self, principal: Principal) {
+        self.reader.principal = Some(principal);
     }
 
     /// Runs `check` whenever a message of this call is complete. Its error replaces that message,

@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use super::encoding::Encoding;
 use crate::{
     ClientConnection, RequestBody, ServiceLimits,
-    admission::{Charge, MemoryAccount, Permit, SMALL_BYTES},
+    admission::{Charge, Claimant, MemoryAccount, Permit, Principal, SMALL_BYTES},
     metrics::MethodMetrics,
 };
 
@@ -146,6 +146,8 @@ pub(super) struct MessageReader {
     pub(super) method: Arc<MethodMetrics>,
     pub(super) connection: Arc<ClientConnection>,
     pub(super) check: Option<MessageCheck>,
+    /// `None`: that of its connection.
+    pub(super) principal: Option<Principal>,
     limits: ServiceLimits,
     body: RequestBody,
     deframer: Deframer,
@@ -169,6 +171,7 @@ impl MessageReader {
             method,
             connection,
             check: None,
+            principal: None,
             limits,
             body,
             deframer,
@@ -196,7 +199,9 @@ impl MessageReader {
             (self.deframer.whole, self.charge) = (Bytes::new(), None);
         } else {
             let budget = self.connection.transport.partial_bytes();
-            self.partial = budget.try_acquire_in_share(self.connection.id, bytes as u64);
+            let principal = self.principal.unwrap_or_else(|| self.connection.principal());
+            let claimant = Claimant { connection: self.connection.id, principal };
+            self.partial = budget.try_acquire_in_share(claimant, bytes as u64);
         }
         bytes == 0 || self.partial.is_some()
     }

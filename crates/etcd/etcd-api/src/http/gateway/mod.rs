@@ -116,9 +116,10 @@ impl JsonCall {
     async fn start(mut self, front: &Arc<Front>, json: Pieces) -> Result<Answers, Status> {
         let timeout = self.take_timeout()?;
         let begun = Instant::now();
-        let turn = front.admission.gateway_calls.acquire(front.client, 1);
+        let claimant = front.claimant_of(&self.metadata);
+        let turn = front.admission.gateway_calls.acquire(claimant, 1);
         let place = turn.map_err(ServerError::from)?.await;
-        let requests = Requests::new(front, self.rpc.request, json);
+        let requests = Requests::new(front, claimant, self.rpc.request, json);
         let messages = if self.method.is_request_stream() {
             requests.all().await?
         } else {

@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes};
 use futures_util::{Stream, StreamExt, stream};
 use hyper::body::{Body, Frame};
 use quorate_etcd_proto::schema::MessageType;
-use quorate_rpc::admission::{Charge, ClientId, FairSemaphore, Permit};
+use quorate_rpc::admission::{Charge, Claimant, FairSemaphore, Permit};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -52,11 +52,16 @@ pub(super) struct Requests {
     bytes_max: usize,
     patience: Duration,
     rooms: FairSemaphore,
-    client: ClientId,
+    client: Claimant,
 }
 
 impl Requests {
-    pub(super) fn new(front: &Front, message: &'static MessageType, body: Pieces) -> Self {
+    pub(super) fn new(
+        front: &Front,
+        client: Claimant,
+        message: &'static MessageType,
+        body: Pieces,
+    ) -> Self {
         Self {
             message,
             body: body.fuse(),
@@ -65,7 +70,7 @@ impl Requests {
             bytes_max: document_bytes_max(&front.settings),
             patience: front.settings.limits.stall_max,
             rooms: front.connection.transport.partial_bytes().clone(),
-            client: front.client,
+            client,
         }
     }
 

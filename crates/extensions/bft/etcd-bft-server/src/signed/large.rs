@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_etcd_api::{Limits, backend::ServerError};
 use quorate_etcd_signed::wire::{Confirmation, RequestId};
 use quorate_rpc::{
-    admission::{ClientId, FairSemaphore, Permit},
+    admission::{Claimant, Division, FairSemaphore, Permit},
     grpc::Segments,
 };
 use tokio::{
@@ -54,11 +54,13 @@ pub(super) struct LargeReplies {
 
 impl LargeReplies {
     pub(super) fn new(limits: &Limits, patience: Duration) -> Self {
+        // A Byzantine-safe cluster has no quotas and no rates.
+        let division = &Division::default();
         Self {
             by_id: Mutex::default(),
-            builders: FairSemaphore::new(1, limits.answers_waiting_max),
+            builders: FairSemaphore::new(1, limits.answers_waiting_max, division),
             // Only the one builder waits here.
-            bytes: FairSemaphore::new(limits.answer_bytes_max, u64::MAX),
+            bytes: FairSemaphore::new(limits.answer_bytes_max, u64::MAX, division),
             patience,
             stall_max: limits.stall_max,
         }
@@ -68,7 +70,7 @@ impl LargeReplies {
     pub(super) async fn reply(
         &self,
         id: RequestId,
-        client: ClientId,
+        client: Claimant,
         build: impl Future<Output = Result<Confirmation, ServerError>>,
     ) -> Result<SharedReply, ServerError> {
         let reply = self.shared(id);
@@ -144,12 +146,13 @@ mod tests {
         let large = LargeReplies::new(&limits, Duration::ZERO);
         let whole = Confirmation { body: vec![7; 1 << 20].into(), ..Default::default() };
         let build = || ready(Ok(whole.clone()));
-        let first = large.reply([1; 32], 1, build()).await.unwrap();
-        let again = large.reply([1; 32], 2, pending()).await.unwrap();
+        let [one, other] = [1, 2].map(|connection| Claimant { connection, ..Claimant::default() });
+        let first = large.reply([1; 32], one, build()).await.unwrap();
+        let again = large.reply([1; 32], other, pending()).await.unwrap();
         let read: Vec<_> = large.send(again).map(Result::unwrap).collect().await;
         assert_eq!(Confirmation::decode(&read.concat()[5..]).unwrap(), whole);
 
-        let mut second = Box::pin(large.reply([2; 32], 2, build()));
+        let mut second = Box::pin(large.reply([2; 32], other, build()));
         tokio::select! {
             biased;
             _ = &mut second => panic!("it was built without room"),

@@ -30,7 +30,7 @@ use quorate_etcd_signed::wire::{
 use quorate_keys::signing::{SigningError, UserClaims};
 use quorate_rpc::{
     CallFuture, Service, ServiceLimits, ServiceSpec, Status,
-    admission::ClientId,
+    admission::Claimant,
     grpc::{CallReply, GrpcCall, MethodSpec},
 };
 use tokio::time::timeout;
@@ -78,7 +78,7 @@ impl SignedService {
         }
     }
 
-    async fn submit(&self, ask: Ask, client: ClientId) -> Result<CallReply, ServerError> {
+    async fn submit(&self, ask: Ask, client: Claimant) -> Result<CallReply, ServerError> {
         self.handle.ready().await?;
         let malformed = |_| ServerError::Refused("an id or a nonce has 32 bytes".into());
         let (id, request) = match ask {
@@ -125,7 +125,7 @@ impl SignedService {
     /// The signed reply; `None` if its responses need more than `bytes_max`.
     async fn confirmation(
         &self,
-        client: ClientId,
+        client: Claimant,
         kept: &Kept,
         bytes_max: usize,
     ) -> Result<Option<Confirmation>, ServerError> {
@@ -188,7 +188,7 @@ impl SignedService {
         Ok((id, statement, claims))
     }
 
-    async fn is_revoked(&self, client: ClientId, claims: &UserClaims) -> Result<bool, ServerError> {
+    async fn is_revoked(&self, client: Claimant, claims: &UserClaims) -> Result<bool, ServerError> {
         let begin = || {
             let reader = self.handle.reader();
             let claims = claims.clone();
@@ -200,7 +200,7 @@ impl SignedService {
     /// Refuses a revoked key's statement. The refusal is signed only if the statement has not run.
     async fn refuse_for_good(
         &self,
-        client: ClientId,
+        client: Claimant,
         id: &RequestId,
         statement: &Statement,
     ) -> Result<CallReply, ServerError> {
@@ -255,7 +255,7 @@ impl Service for SignedService {
 
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
         Box::pin(async move {
-            let client = call.connection().id;
+            let client = call.connection().claimant();
             if call.method().path == WATCH_PATH {
                 let mut envelopes = call.messages();
                 let first = tokio_stream::StreamExt::next(&mut envelopes).await;

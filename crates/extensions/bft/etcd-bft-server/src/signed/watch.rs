@@ -16,7 +16,7 @@ use quorate_etcd_signed::wire::{
     Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_TEXT,
     RequestId, WatchStart,
 };
-use quorate_rpc::{Status, admission::ClientId, grpc::RequestStream};
+use quorate_rpc::{Status, admission::Claimant, grpc::RequestStream};
 use tokio::{
     sync::{mpsc, watch},
     time::interval,
@@ -36,7 +36,7 @@ impl SignedService {
     /// Serves a call with its first envelope. The `later` ones ask for progress.
     pub(super) async fn watch(
         self: Arc<Self>,
-        client: ClientId,
+        client: Claimant,
         envelope: Envelope,
         later: RequestStream<Envelope>,
     ) -> Result<impl Stream<Item = Result<Confirmation, Status>> + use<>, ServerError> {
@@ -53,7 +53,7 @@ impl SignedService {
 
     async fn open(
         self: Arc<Self>,
-        client: ClientId,
+        client: Claimant,
         envelope: Envelope,
         asked: watch::Receiver<i64>,
     ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
