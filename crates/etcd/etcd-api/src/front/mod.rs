@@ -344,7 +344,7 @@ impl Front {
             }
             // This permit bounds the memory of all proposals in flight.
             let weight = PROPOSAL_BYTES + bytes as u64 + costly.cost.kept_bytes;
-            let permit = self.admission.proposals.acquire(self.client, weight)?.await;
+            let permit = self.admission.proposals.acquire(self.proposer(&costly), weight)?.await;
             Ok(Admitted { charge, ..self.admitted(permit, costly) })
         };
         let timer = self.metrics.time_request(command.name());
@@ -364,6 +364,15 @@ impl Front {
         let PermittedResponse { response: answer, permit } =
             completed.map_err(ServerError::after_apply)?;
         Ok(PermittedResponse { response: Reply::Txn(answer), permit })
+    }
+
+    /// The claimant of a proposal. Other tenants wait for the permits of an expensive write, so such
+    /// a write does not queue behind its connection's backlog, but as a connection of its own.
+    fn proposer(&self, costly: &CostPermits) -> Claimant {
+        if costly.heavy.is_empty() || !self.is_divided() {
+            return self.client;
+        }
+        Claimant { connection: !self.client.connection, ..self.client }
     }
 
     /// Bundles the permits that a proposal holds until its answer with the limit of its reply.

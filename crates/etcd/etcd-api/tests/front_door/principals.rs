@@ -24,7 +24,7 @@ use tokio::{
 use crate::{
     auth::{LEASE, as_root, home},
     callers::{front_of, settings},
-    fairness::load,
+    fairness::{ask, load, poll},
     raw::{DATA, END_HEADERS, END_STREAM, HEADERS, call, frame, greeting, message},
     server::Memory,
 };
@@ -240,5 +240,23 @@ async fn tenant_whose_renewals_are_slow_has_half_of_the_calls_to_the_leader() {
         let mut renewals = fronts.each_ref().map(|it| Box::pin(lease::keep_alive(it, vec![LEASE])));
         assert!(renewals.iter_mut().all(|it| it.now_or_never().is_none()));
         assert_eq!(load(&member.front, "leader_calls"), expected);
+    }
+}
+
+#[test]
+fn expensive_write_does_not_hold_its_permit_behind_its_tenants_backlog() {
+    let limits = Limits { proposal_bytes_of_client_max: 1, kept_pairs_max: 1, ..limits() };
+    let member = Member::new(true, limits);
+    let red = Arc::new(front_of(&member.front, RED));
+    let put = |ignore_value| {
+        let request = pb::PutRequest { key: "k0".into(), ignore_value, ..<_>::default() };
+        ask(&red, async |front| kv::put(&front, request).await)
+    };
+    let mut puts: Vec<_> = (0..10).map(|number| put(number == 9)).collect();
+    for kept_pairs in [1, 1, 1, 0] {
+        // This answers the one proposal in flight.
+        member.server.keep_proposals(true);
+        assert!(puts.iter_mut().all(|one| poll(one).is_none()));
+        assert_eq!(load(&red, "kept_pairs").used, kept_pairs);
     }
 }
