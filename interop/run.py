@@ -378,7 +378,7 @@ def job_kubelets(options):
 def job_tenants(options: argparse.Namespace) -> Iterator[tuple[str, bool]]:
     with tempfile.TemporaryDirectory(prefix="quorate-tenants-") as home:
         line = [go_program("kubelets", "go", "./kubelets"), "-tenants", "-binary", options.binary, "-dir", home, "-port", options.port + 20,
-                "-rate", options.renewals or 100, "-leases", options.tenant_leases, f"-timely={options.timely}"]
+                "-rate", options.renewals or 100, "-leases", options.tenant_leases, "-rounds", 6 if options.timely else 2, f"-timely={options.timely}"]
         yield "tenants", subprocess.run([str(part) for part in line], timeout=1200, check=False).returncode == 0
 
 
@@ -629,7 +629,7 @@ def main():
     parser.add_argument("--nodes", type=int, default=50, help="how many Node objects and leases the kubelets job has")
     parser.add_argument("--renewals", type=int, default=0, help="how many of those leases it renews a second; by default a tenth, and at least 20; 100 in the tenants job")
     parser.add_argument("--tenant-leases", type=int, default=20_000, help="how many leases of one tenant expire together in the tenants job")
-    parser.add_argument("--timely", action="store_true", help="the tenants job fails if the neighbour's p99 doubles, or its lease or login is a second late")
+    parser.add_argument("--timely", action="store_true", help="the tenants job fails if the neighbour's p99 is over twice the control's, or its lease, login or list is a second late")
     parser.add_argument("--region-restores", type=int, default=0, help="the tikv-go job also archives its bank, and restores it to so many random times")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")

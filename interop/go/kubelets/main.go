@@ -23,7 +23,7 @@ const patience = 3 * time.Minute
 var (
 	binary = flag.String("binary", "", "quorate or etcd")
 	dir    = flag.String("dir", "", "an empty directory")
-	port   = flag.Int("port", 25740, "the first of 8 ports")
+	port   = flag.Int("port", 25740, "the first of 8 ports; with -tenants, of 20")
 	nodes  = flag.Int("nodes", 50, "the number of Node objects, and of their leases")
 	rate   = flag.Int("rate", 0, "renewals a second; by default a tenth of the nodes, and at least 20")
 
@@ -31,6 +31,7 @@ var (
 	leases    = flag.Int("leases", 20000, "with -tenants: the number of its leases that expire together")
 	floodRate = flag.Int("flood", 1000, "with -tenants: its direct writes a second; a tenth as many go through its API server")
 	samples   = flag.Int("samples", 1000, "with -tenants: the least number of renewals behind each p99 that is compared")
+	rounds    = flag.Int("rounds", 2, "with -tenants: how often the noise goes to each of the two clusters")
 	timely    = flag.Bool("timely", false, "with -tenants: fail if the neighbour is delayed; needs a quiet machine")
 )
 
@@ -57,7 +58,7 @@ func await(what string, holds func() bool) {
 
 func main() {
 	flag.Parse()
-	if *binary == "" || *dir == "" || *nodes < 1 || *rate < 0 || *floodRate < 10*requestsPerSecond {
+	if *binary == "" || *dir == "" || *nodes < 1 || *rounds < 1 || *rate < 0 || *floodRate < 10*requestsPerSecond {
 		flag.Usage()
 		os.Exit(2)
 	}

@@ -31,12 +31,12 @@ func says(err, ofEtcd error) bool { return err != nil && strings.Contains(err.Er
 
 // grantLeases grants leases with one key each, which end in the second before `due`. On a slow
 // machine the last ones end later.
-func (t *tenant) grantLeases(due time.Time) {
+func (t *tenant) grantLeases(count int, due time.Time) {
 	var workers sync.WaitGroup
 	ctx := context.Background()
 	for worker := range workersMax {
 		workers.Go(func() {
-			for number := worker; number < *leases; number += workersMax {
+			for number := worker; number < count; number += workersMax {
 				lease := must(t.client.Grant(ctx, max(int64(time.Until(due).Seconds()), 1)))
 				_, err := t.client.Put(ctx, fmt.Sprint(t.prefix, "leased/", number), "", clientv3.WithLease(lease.ID))
 				check(err == nil || errors.Is(err, rpctypes.ErrLeaseNotFound), "a put with a lease has failed: %v", err)

@@ -40,7 +40,12 @@ func startStore(flags ...string) *store {
 	succeed(os.Symlink(program, "etcd"))
 	newCertificate("-subj /CN=ca -keyout ca.key -out ca.pem")
 	certify("host", "/CN=host/O=system:masters")
-	s := &store{cluster.New("./etcd", ".", *port), credentials("host"), program}
+	return startCluster(program, ".", *port, flags...)
+}
+
+// startCluster starts three members on six ports, with their files in `folder`.
+func startCluster(program, folder string, port int, flags ...string) *store {
+	s := &store{cluster.New("./etcd", folder, port), credentials("host"), program}
 	for _, member := range s.Members {
 		member.Args = strings.Fields(strings.ReplaceAll(strings.Join(member.Args, " "), "http://", "https://") + " " + memberFlags)
 		member.Args = append(member.Args, flags...)

@@ -24,8 +24,10 @@ const (
 	roomBytes = 2 << 20
 	// The neighbour logs in this often, at rest and beside the wrong passwords.
 	logins = 5
-	// With -timely, the neighbour's lease and its login may be late by this much.
+	// With -timely, the neighbour's lease, login and list may be late by this much.
 	delayMax = time.Second
+	// An election on a busy machine would fail the neighbour's calls.
+	tenantFlags = "--election-timeout=5000"
 )
 
 // tenant is a user with a certificate, a password, a prefix and an API server.
@@ -38,8 +40,7 @@ type tenant struct {
 
 // shareCluster has one tenant exceed every limit, while its neighbour's kubelets renew leases.
 func shareCluster() {
-	// An election on a busy machine would fail the neighbour's calls.
-	store := startStore("--election-timeout=5000")
+	store := startStore(tenantFlags)
 	defer store.KillAll()
 	root := store.connect(store.Endpoints()...)
 	noisy, neighbour := addTenant(store, root, "noisy"), addTenant(store, root, "neighbour")
@@ -62,14 +63,14 @@ func shareCluster() {
 	// The first renewal of each lease also reads it.
 	kubelets.awaitRenewals(*nodes)
 	loginAtRest := neighbour.slowestLogin()
-	atRest := kubelets.measure("at rest", func() { kubelets.awaitRenewals(*samples) })
+	kubelets.measure("at rest", func() { kubelets.awaitRenewals(*samples) })
 
 	// The estimate allows for the grants, and for filling the quota before the leases expire.
 	lease := neighbour.watchLease(5*time.Second + time.Duration(*leases)*time.Second/2000)
-	kubelets.measure("beside the grants of leases, without a rate", func() { noisy.grantLeases(lease.due) })
+	kubelets.measure("beside the grants of leases, without a rate", func() { noisy.grantLeases(*leases, lease.due) })
 	store.ctl("quota", "rate", noisy.name, "--requests", fmt.Sprint(requestsPerSecond))
 	var flood *flood
-	abused := kubelets.measure("beside the filling, rewriting, flood and expiry", func() {
+	kubelets.measure("beside the filling, rewriting, flood and expiry", func() {
 		before := kubelets.renewed()
 		noisy.fill()
 		noisy.rewrite()
@@ -89,6 +90,7 @@ func shareCluster() {
 		kubelets.awaitRenewals(*samples / 4)
 	})
 	flood.stop()
+	shared, control := compareWithControl(kubelets, neighbour, root)
 	kubelets.stop()
 	watch.expect(kubelets.renewals)
 	watch.cancel()
@@ -98,14 +100,14 @@ func shareCluster() {
 	alarms := must(root.AlarmList(context.Background())).Alarms
 	check(len(alarms) == 0, "alarms are raised: %v", alarms)
 	fmt.Printf("none of the neighbour's %d renewals has failed, and no alarm is raised\n", kubelets.renewed())
-	fmt.Printf("its p99 has become %.2f times that at rest\n", float64(abused)/float64(atRest))
 	fmt.Printf("its lease has ended %v late, before %d of the other's %d\n",
 		lease.late.Round(time.Millisecond), noisy.leasedKeys(root, lease.revision.Load()), *leases)
 	fmt.Printf("its slowest login has taken %v at rest, and %v beside %d connections with an old password\n",
 		loginAtRest.Round(time.Millisecond), login.Round(time.Millisecond), guessers)
 	noisy.recoverSpace(root)
 	if *timely {
-		check(abused <= 2*atRest, "the neighbour's p99 has more than doubled")
+		check(shared.p99() <= 2*control.p99(), "the neighbour's p99 is more than twice that of the control")
+		check(shared.slowestList <= control.slowestList+delayMax, "the neighbour's list has waited")
 		check(lease.late <= delayMax, "the neighbour's lease has ended late")
 		check(login <= loginAtRest+delayMax, "the neighbour's login has waited")
 	}
@@ -226,18 +228,27 @@ func (t *tenant) watchLease(ttl time.Duration) *expiry {
 	return e
 }
 
-// measure prints the latencies of the renewals that end during `stage`, and returns their p99.
-func (k *kubelets) measure(name string, stage func()) time.Duration {
-	first, began := k.renewed(), time.Now()
+// during returns the latencies of the renewals that end during `stage`.
+func (k *kubelets) during(stage func()) []time.Duration {
+	first := k.renewed()
 	stage()
 	k.awaitRenewals(1)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	sorted := slices.Sorted(slices.Values(k.latencies[first:]))
-	at := func(percent int) time.Duration {
-		return sorted[(len(sorted)-1)*percent/100].Round(10 * time.Microsecond)
-	}
-	fmt.Printf("the neighbour %s: p50 %v, p99 %v, slowest %v (%d renewals in %.0f s)\n",
-		name, at(50), at(99), at(100), len(sorted), time.Since(began).Seconds())
-	return at(99)
+	return slices.Clone(k.latencies[first:])
+}
+
+// measure prints those latencies.
+func (k *kubelets) measure(name string, stage func()) {
+	began := time.Now()
+	latencies := k.during(stage)
+	fmt.Printf("the neighbour %s: %s (%d renewals in %.0f s)\n", name, percentiles(latencies), len(latencies), time.Since(began).Seconds())
+}
+
+func percentile(latencies []time.Duration, percent int) time.Duration {
+	return slices.Sorted(slices.Values(latencies))[(len(latencies)-1)*percent/100].Round(10 * time.Microsecond)
+}
+
+func percentiles(latencies []time.Duration) string {
+	return fmt.Sprintf("p50 %v, p99 %v, slowest %v", percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 100))
 }
