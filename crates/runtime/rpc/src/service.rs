@@ -2,7 +2,7 @@
 
 use std::{fmt, pin::Pin, sync::Arc};
 
-use http::{Request, Response, StatusCode, request::Parts};
+use http::{HeaderMap, Request, Response, StatusCode, request::Parts};
 use parking_lot::Mutex;
 use tonic::Status;
 
@@ -42,6 +42,11 @@ pub trait Service: fmt::Debug + Send + Sync + 'static {
     fn for_connection(&self, _connection: &Arc<ClientConnection>) -> Option<Arc<dyn Service>> {
         None
     }
+
+    /// Tells the [owner](ClientConnection::owner) of this instance's connection which user a request
+    /// with these headers names. The server calls it before a request, for any service, that it
+    /// must first hold to the limit of connections.
+    fn identify(&self, _headers: &HeaderMap) {}
 
     /// Whether a request for this HTTP path may wait without end, so that a shutdown does not wait
     /// for it. For gRPC see [`MethodSpec::blocking`].

@@ -26,9 +26,9 @@ pub struct TransportLimits {
     pub client_bytes_max: usize,
     /// Bytes of requests that have arrived in part; one connection may have half of them.
     pub partial_bytes_max: u64,
-    /// Open connections; more wait in the listen backlog.
+    /// Open connections. A few more are accepted, which wait or take the largest principal's.
     pub connections_max: usize,
-    /// Connections of one IP address; more are closed. 0: unlimited.
+    /// Connections of one IP address; at the limit, each further one closes one. 0: unlimited.
     pub connections_of_address_max: usize,
     /// Open calls of one HTTP/2 connection; more wait.
     pub concurrent_streams_max: u32,

@@ -79,7 +79,7 @@ pub struct Limits {
     pub txn_depth_max: usize,
     /// Entries that are committed and not applied; beyond them writes are refused.
     pub apply_lag_max: u64,
-    /// Concurrent connections; more wait in the listen backlog.
+    /// See [`TransportLimits::connections_max`].
     pub connections_max: usize,
     /// Calls that a connection may cancel in one turn; the rest of its input is read after other
     /// connections have had their turn.
@@ -139,7 +139,7 @@ pub struct Limits {
     pub concurrent_streams_max: u32,
     /// Queued gateway calls; one connection may have half of them.
     pub gateway_calls_waiting_max: u64,
-    /// Connections per IP address; more are closed. 0: unlimited.
+    /// See [`TransportLimits::connections_of_address_max`].
     pub connections_of_address_max: usize,
     /// The time for which a client may read nothing, or on average less than 1 MiB, of a snapshot,
     /// a streamed range or a large response that is ready for it; also the timeout for sending one

@@ -1,7 +1,7 @@
 //! The limits on leases and connections, and long lists of leases and their keys.
 
 use std::{
-    io::{Read, Write},
+    io::{ErrorKind, Read, Write},
     net::TcpStream,
 };
 
@@ -14,9 +14,13 @@ use quorate_etcd_proto::{
     },
     grpc::lease_client::LeaseClient,
 };
+use quorate_test_support::Wait;
 use tonic::Code;
 
-use crate::server::{Home, assert_refused};
+use crate::{
+    http::ask,
+    server::{Home, assert_refused},
+};
 
 fn home(limits: Limits) -> Home {
     Home::with(Settings { limits, ..Settings::default() }, WatchLimits::default())
@@ -70,10 +74,19 @@ async fn leases_and_their_keys_are_listed_in_slices() {
 #[test]
 fn connections_beyond_their_number_wait() {
     let home = home(Limits { connections_max: 1, ..Limits::default() });
-    for mut client in [(); 5].map(|()| TcpStream::connect(home.address).unwrap()) {
-        client.write_all(b"GET /metrics HTTP/1.1\r\nconnection: close\r\n\r\n").unwrap();
-        let mut page = String::new();
-        client.read_to_string(&mut page).unwrap();
-        assert!(page.contains("\nquorate_client_connections 1\n"));
+    let holder = TcpStream::connect(home.address).unwrap();
+    let mut waiter = TcpStream::connect(home.address).unwrap();
+    waiter.write_all(b"GET /version HTTP/1.1\r\nconnection: close\r\n\r\n").unwrap();
+    // A probe is served meanwhile.
+    let wait = Wait::begin();
+    while !ask(home.address, "GET", "/metrics").1.contains("total{limit=\"connections\"} 1\n") {
+        wait.pause("the second connection does not wait");
     }
+    waiter.set_nonblocking(true).unwrap();
+    assert_eq!(waiter.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    waiter.set_nonblocking(false).unwrap();
+    drop(holder);
+    let mut page = String::new();
+    waiter.read_to_string(&mut page).unwrap();
+    assert!(page.starts_with("HTTP/1.1 200"), "{page}");
 }

@@ -11,10 +11,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_rpc::server::RelaySlots;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     time::{self, Instant},
 };
 
@@ -48,21 +48,21 @@ impl Gateway {
         Self { endpoints, retry_delay, turn: AtomicUsize::new(0) }
     }
 
-    /// Serves at most `connections_max` clients at a time; more wait in the listen backlog.
+    /// Serves at most `connections_max` clients at a time; more wait, or replace those of the
+    /// address that has the most.
     pub async fn serve(self, listener: TcpListener, connections_max: usize) -> Infallible {
         let gateway = Arc::new(self);
-        let slots = Arc::new(Semaphore::new(connections_max));
+        let slots = RelaySlots::new(connections_max);
         loop {
-            let slot = Arc::clone(&slots).acquire_owned().await;
             match listener.accept().await {
-                Ok((client, _)) => {
+                Ok((client, remote)) => {
                     let gateway = Arc::clone(&gateway);
-                    tokio::spawn(async move {
+                    let relay = async move {
                         if let Err(error) = gateway.forward(client).await {
                             tracing::debug!(%error, "a connection ended");
                         }
-                        drop(slot);
-                    });
+                    };
+                    slots.spawn(remote, relay).await;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -132,7 +132,7 @@ mod tests {
 
     fn gateway(ports: &[&TcpSocket], connections_max: usize) -> SocketAddr {
         let addresses = ports.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
-        let listener = port().listen(16).unwrap();
+        let listener = port().listen(64).unwrap();
         let address = listener.local_addr().unwrap();
         let gateway = Gateway::new(addresses, Duration::from_hours(1));
         tokio::spawn(gateway.serve(listener, connections_max));
@@ -178,5 +178,20 @@ mod tests {
         assert_eq!(second.try_read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         drop(first);
         assert_eq!(second.read_u8().await.unwrap(), 1);
+    }
+
+    #[tokio::test]
+    async fn leak_at_one_address_keeps_no_other_out_of_the_gateway() {
+        let only = port();
+        let gateway = gateway(&[&only], 2);
+        member(only, 1);
+        let mut leaked = Vec::new();
+        for _ in 0..2 + 2 * quorate_rpc::server::GUESTS_MAX {
+            leaked.push(TcpStream::connect(gateway).await.unwrap());
+        }
+        let other = TcpSocket::new_v4().unwrap();
+        other.bind(([127, 0, 0, 2], 0).into()).unwrap();
+        assert_eq!(other.connect(gateway).await.unwrap().read_u8().await.unwrap(), 1);
+        leaked[1].read_to_end(&mut Vec::new()).await.unwrap();
     }
 }

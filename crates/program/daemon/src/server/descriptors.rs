@@ -1,12 +1,13 @@
 //! The process's one budget of file descriptors, in every mode.
 //!
 //! Table files, peers and the process's own files get their shares first, and clients get the rest.
-//! Further clients wait in the listen backlog, so they cannot take a descriptor that a file needs.
+//! Further clients wait or displace others, so they cannot take a descriptor that a file needs.
 
 use std::{num::NonZero, sync::LazyLock, thread};
 
 use quorate_duties::Feature;
 use quorate_etcd_server::ServerConfig;
+use quorate_rpc::server::GUESTS_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Listeners, locks, logs, snapshots, backups and the runtimes of background threads.
@@ -60,7 +61,7 @@ pub fn connections_max(config: &ServerConfig) -> usize {
 /// The descriptors that a proxy has for its clients.
 pub fn of_proxy() -> usize {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    LIMIT.saturating_sub(OWN + PER_THREAD * threads).max(CONNECTIONS_MIN)
+    LIMIT.saturating_sub(OWN + GUESTS_MAX + PER_THREAD * threads).max(CONNECTIONS_MIN)
 }
 
 fn table_files(limit: usize) -> usize {
@@ -71,7 +72,7 @@ fn table_files(limit: usize) -> usize {
 fn reserved(limit: usize, config: &ServerConfig) -> usize {
     let threads = NonZero::new(config.client_threads).or(thread::available_parallelism().ok());
     let engines = 1 + usize::from(config.features().has(Feature::Regions));
-    OWN + PER_THREAD * threads.map_or(1, NonZero::get)
+    OWN + GUESTS_MAX + PER_THREAD * threads.map_or(1, NonZero::get)
         + engines * (table_files(limit) + WRITTEN_PER_ENGINE)
         + quorate_net::Limits::default().unauthenticated_max
         + PER_PEER * config.initial_cluster.len()
@@ -96,9 +97,9 @@ mod tests {
         let mut config = ServerConfig { client_threads: 2, ..ServerConfig::default() };
         let limits = [512, 1024, 131_072];
         assert_eq!(limits.map(table_files), [64, 128, 4096]);
-        assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [233, 617, 122_729]);
+        assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [217, 601, 122_713]);
         config.extensions.set(SecondEngine);
-        assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [161, 481, 118_625]);
+        assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [145, 465, 118_609]);
         assert_eq!(reserved(usize::MAX, &config), reserved(131_072, &config));
     }
 }

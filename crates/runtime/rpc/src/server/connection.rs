@@ -28,11 +28,13 @@ use super::{
     io::CountedIo,
     protocol_detect::{self, Protocol},
     router::{Dispatcher, Router},
+    slots::ConnectionSlot,
     stopped,
     tls::ClientSocket,
 };
 use crate::{
-    ClientConnection, ClientInfo, ClientTransport, RequestBody, UpgradeTask, spread::Lender,
+    ClientConnection, ClientInfo, ClientTransport, ReplyBody, RequestBody, UpgradeTask,
+    metrics::Gauge, spread::Lender,
 };
 
 /// The read buffer of an HTTP/1.1 connection, which must hold a request's whole head.
@@ -70,19 +72,20 @@ impl Server {
         &self,
         mut stream: T,
         info: ClientInfo,
+        slot: Option<&ConnectionSlot>,
         mut stop: watch::Receiver<bool>,
     ) where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let metrics = &self.transport.metrics;
-        metrics.connections.add(1);
+        let _counted = Counted::new(&metrics.connections);
         let header_wait = self.transport.limits.header_wait;
         // Also after `stop`: its first request may be on its way.
         match timeout(header_wait, protocol_detect::read(&mut stream)).await {
             Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
             Ok(Ok((Protocol::Http1, first))) => {
                 let connection = self.connect(info, &stop);
-                let dispatcher = self.router.connect(&connection);
+                let dispatcher = self.router.connect(&connection, slot);
                 let io = CountedIo::new(stream, first, metrics);
                 let (io, mut input) = hangup::watched(io);
                 let lingers = tokio::select! {
@@ -105,7 +108,7 @@ impl Server {
             Ok(Ok((Protocol::Http2, first))) => {
                 let _unanswered = self.unanswered.clone();
                 let io = CountedIo::new(stream, first, metrics);
-                if let Some(closing) = self.serve_http2(io, info, &mut stop).await {
+                if let Some(closing) = self.serve_http2(io, info, slot, &mut stop).await {
                     // Boxed, so that an open connection does not carry its state.
                     Box::pin(closing.run(stop)).await;
                 }
@@ -115,7 +118,6 @@ impl Server {
             }
             Err(_) => metrics.hit("header_timeout"),
         }
-        metrics.connections.add(-1);
     }
 
     fn connect(&self, info: ClientInfo, stop: &watch::Receiver<bool>) -> Arc<ClientConnection> {
@@ -130,10 +132,11 @@ impl Server {
         &self,
         io: T,
         info: ClientInfo,
+        slot: Option<&ConnectionSlot>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<Closing<T>> {
         let connection = self.connect(info, stop);
-        let dispatcher = self.router.connect(&connection);
+        let dispatcher = self.router.connect(&connection, slot);
         let (ended, closing) =
             http2::serve(io, &dispatcher, stop, self.drain, evicted(&connection)).await;
         if let Some(limit) = ended.as_ref().err().and_then(http2::ConnectionError::limit) {
@@ -160,7 +163,11 @@ impl Server {
             *unanswered.lock() = dispatched.is_awaited.then(|| self.unanswered.clone());
             async move {
                 let mut response = poll_fn(|cx| dispatched.poll(cx)).await.into_response();
-                *upgrade.lock() = response.extensions_mut().remove::<UpgradeTask>();
+                let task = response.extensions_mut().remove::<UpgradeTask>();
+                // The end of a streamed body is not seen here, so its connection stays busy.
+                dispatcher
+                    .set_busy(task.is_some() || matches!(response.body(), ReplyBody::Stream(_)));
+                *upgrade.lock() = task;
                 Ok::<_, Infallible>(response)
             }
         });
@@ -194,6 +201,22 @@ impl Server {
             () = stopped(&mut stop) => {}
         }
         false
+    }
+}
+
+/// Counts a connection as open until it is dropped.
+struct Counted<'a>(&'a Gauge);
+
+impl<'a> Counted<'a> {
+    fn new(connections: &'a Gauge) -> Self {
+        connections.add(1);
+        Self(connections)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.add(-1);
     }
 }
 

@@ -179,7 +179,7 @@ impl Listener {
         self.address.clone()
     }
 
-    /// Accepts connections for ever, at most as many at a time as there are slots.
+    /// Accepts connections for ever, as far as `slots` has room for them.
     async fn accept(
         self,
         role: ListenerRole,
@@ -193,28 +193,34 @@ impl Listener {
         };
         let mut failures = LogThrottle::default();
         let mut refusals = LogThrottle::default();
-        while let Some(mut slot) = slots.take().await {
-            match listener.next().await {
-                Ok(AcceptedStream::Tcp(_, remote)) if !slot.assign(remote.ip()) => {
-                    if let Some(count) = refusals.due_count(Instant::now()) {
-                        tracing::warn!(%remote, count, "connections beyond --max-connections-per-address were closed");
-                    }
-                }
-                Ok(stream) => {
-                    if let AcceptedStream::Tcp(_, remote) = &stream {
-                        tracing::debug!(%remote, "a client connected");
-                    }
-                    workers.give(Accepted { role, security, stream, slot }).await;
-                }
+        loop {
+            let stream = match listener.next().await {
+                Ok(stream) => stream,
                 Err(error) => {
                     if let Some(count) = failures.due_count(Instant::now()) {
                         tracing::warn!(%error, count, "connections could not be accepted");
                     }
                     tokio::time::sleep(NO_ROOM_PAUSE).await;
+                    continue;
                 }
+            };
+            let remote = match &stream {
+                AcceptedStream::Tcp(_, remote) => Some(*remote),
+                AcceptedStream::Unix(_) => None,
+            };
+            let slot = slots.take(remote.map(|it| it.ip())).await;
+            let remote = remote.map(tracing::field::display);
+            if let Some(slot) = slot {
+                tracing::debug!(remote, "a client connected");
+                workers.give(Accepted { role, security, stream, slot }).await;
+            } else if let Some(count) = refusals.due_count(Instant::now()) {
+                tracing::warn!(
+                    remote,
+                    count,
+                    "connections beyond --max-connections-per-address were closed"
+                );
             }
         }
-        Ok(())
     }
 }
 
@@ -371,10 +377,10 @@ mod tests {
     async fn a_connection_waits_until_its_thread_has_room() {
         let (thread, mut arrivals) = mpsc::channel(2);
         let workers = WorkerQueues { threads: [thread].into(), next: Arc::default() };
-        let slots = ConnectionSlots::new(9, 0, Arc::default());
+        let slots = ConnectionSlots::new(&Arc::default());
         let give = async || {
             let stream = AcceptedStream::Unix(StdUnixStream::pair().unwrap().0);
-            let slot = slots.take().await.unwrap();
+            let slot = slots.take(None).await.unwrap();
             workers
                 .give(Accepted {
                     role: ListenerRole::Clients,

@@ -42,6 +42,7 @@ use self::{
 };
 pub use self::{
     listen::{ListenAddress, ParseAddressError, tcp_listener},
+    slots::{GUESTS_MAX, RelaySlots},
     tls::ClientSocket,
 };
 use crate::{ClientInfo, ClientTransport, ListenerRole, Service, spread::ThreadPool};
@@ -160,12 +161,7 @@ pub fn serve(
     services: Vec<Arc<dyn Service>>,
     config: &ListenConfig,
 ) -> Result<Running, ServeError> {
-    let limits = &transport.limits;
-    let slots = ConnectionSlots::new(
-        limits.connections_max,
-        limits.connections_of_address_max,
-        Arc::clone(&transport.metrics.connections_refused),
-    );
+    let slots = ConnectionSlots::new(transport);
     ClientPort { transport: Arc::clone(transport), services, slots, config: config.clone() }.start()
 }
 
@@ -256,7 +252,7 @@ pub fn serve_connection(
     // Boxed, so that the caller's crate does not compile the server again.
     Ok(Box::pin(async move {
         let (_open, stop) = watch::channel(false);
-        server.serve(stream, ClientInfo::default(), stop).await;
+        server.serve(stream, ClientInfo::default(), None, stop).await;
     }))
 }
 

@@ -3,14 +3,16 @@
 use std::{
     cmp::Reverse,
     collections::HashMap,
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header::ALLOW};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header::ALLOW};
+use quorate_calls::Permission;
 
-use super::{ServeError, http2::RequestHead};
+use super::{ServeError, http2::RequestHead, slots::ConnectionSlot};
 use crate::{
     ClientConnection, ClientTransport, HttpFuture, ListenerRole, ReplyBody, RequestBody, Service,
     ServiceLimits,
@@ -19,6 +21,9 @@ use crate::{
     service::not_found,
     spread::{CallBatch, LendableCall, LentCall},
 };
+
+/// An HTTP request whose path has one of these segments is a probe or a login.
+const EXEMPT_SEGMENTS: [&str; 5] = ["livez", "readyz", "health", "metrics", "authenticate"];
 
 /// The services of a server, by the paths that they claim. Each serving thread has its own.
 pub(super) struct Router {
@@ -61,11 +66,18 @@ impl Router {
     }
 
     /// The services as they serve `connection`.
-    pub(super) fn connect<'a>(&'a self, connection: &'a Arc<ClientConnection>) -> Dispatcher<'a> {
+    pub(super) fn connect<'a>(
+        &'a self,
+        connection: &'a Arc<ClientConnection>,
+        slot: Option<&'a ConnectionSlot>,
+    ) -> Dispatcher<'a> {
+        if let Some(slot) = slot {
+            slot.charge(connection);
+        }
         let instance =
             |it: &Arc<dyn Service>| it.for_connection(connection).unwrap_or_else(|| Arc::clone(it));
         let services = self.services.iter().map(instance).collect();
-        Dispatcher { router: self, services, connection }
+        Dispatcher { router: self, services, connection, slot }
     }
 }
 
@@ -75,6 +87,8 @@ pub(super) struct Dispatcher<'a> {
     /// In the order of `Router::services`.
     services: Vec<Arc<dyn Service>>,
     pub(super) connection: &'a Arc<ClientConnection>,
+    /// `None`: the connection did not come from a listener.
+    slot: Option<&'a ConnectionSlot>,
 }
 
 /// A request that has its handler.
@@ -84,6 +98,9 @@ pub(super) struct Dispatched {
     /// request that may block without end.
     pub(super) is_awaited: bool,
 }
+
+/// Resolves when a connection has got a slot.
+type Admitted = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 enum Handler {
     Call(RunningCall),
@@ -138,7 +155,10 @@ impl Dispatcher<'_> {
         let request = CallRequest { metadata: Arc::clone(&head.headers), timeout, body };
         let spec = &route.method.spec;
         self.connection.activity.count_request(Some(spec.path), &head.headers);
-        if spec.kind == MethodKind::Unary && !spec.is_blocking && batch.has_helper() {
+        let is_unary = spec.kind == MethodKind::Unary;
+        let is_exempt = || is_unary && spec.rules.permission == Permission::Anybody;
+        let admitted = self.admit(&head.headers, is_exempt);
+        if admitted.is_none() && is_unary && !spec.is_blocking && batch.has_helper() {
             let call = LendableCall {
                 service: Arc::clone(service),
                 method: Arc::clone(&route.method),
@@ -150,7 +170,15 @@ impl Dispatcher<'_> {
         }
         let (scope, call) =
             CallScope::begin(&route.method, route.limits, self.connection, request)?;
-        let handler = Handler::Call(scope.start(Arc::clone(service).call(call)));
+        let service = Arc::clone(service);
+        let handler = match admitted {
+            None => service.call(call),
+            Some(admitted) => Box::pin(async move {
+                admitted.await;
+                service.call(call).await
+            }),
+        };
+        let handler = Handler::Call(scope.start(handler));
         Ok(Dispatched { handler, is_awaited: !spec.is_blocking && !spec.is_response_stream() })
     }
 
@@ -174,14 +202,45 @@ impl Dispatcher<'_> {
             return Dispatched::ready(refusal);
         }
         let is_blocking = service.is_blocking_http(head.uri.path());
+        let is_exempt = || head.uri.path().split('/').any(|it| EXEMPT_SEGMENTS.contains(&it));
+        let admitted = self.admit(&head.headers, is_exempt);
         let request = Request::from_parts(head, body);
         let response = Arc::clone(service).http(Arc::clone(self.connection), request);
         let charge = self.connection.account.charge(size_of_val(&*response));
         let charged = async move {
             let _charge = charge;
+            if let Some(admitted) = admitted {
+                admitted.await;
+            }
             response.await
         };
         Dispatched { handler: Handler::Http(Box::pin(charged)), is_awaited: !is_blocking }
+    }
+
+    /// Holds a request to the limit of connections. If it must wait for a slot, returns that wait.
+    #[inline]
+    fn admit(&self, headers: &HeaderMap, is_exempt: impl FnOnce() -> bool) -> Option<Admitted> {
+        let slot = self.slot.filter(|slot| !slot.begin_request(self.connection))?;
+        if is_exempt() {
+            slot.exempt();
+            return None;
+        }
+        for service in &self.services {
+            service.identify(headers);
+        }
+        Some(Box::pin(slot.admit(self.connection)?))
+    }
+
+    /// Records whether the connection has an open request.
+    pub(super) fn set_busy(&self, is_busy: bool) {
+        if let Some(slot) = self.slot {
+            slot.set_busy(is_busy);
+        }
+    }
+
+    /// Whether the connection is to be closed, to make room for another.
+    pub(super) fn has_lost_slot(&self) -> bool {
+        self.slot.is_some_and(ConnectionSlot::is_evicted)
     }
 }
 

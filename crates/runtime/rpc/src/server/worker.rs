@@ -12,9 +12,10 @@ use super::{
     ListenConfig,
     connection::Server,
     listen::{Accepted, AcceptedStream, Security},
+    slots::ConnectionSlot,
     tls::{ClientSocket, Handshaker},
 };
-use crate::{ClientInfo, ClientTransport, spread::PoolGuard};
+use crate::{ClientInfo, ClientTransport, ListenerRole, spread::PoolGuard};
 
 /// The connections of one thread.
 pub(super) struct Worker {
@@ -72,8 +73,17 @@ impl Worker {
         let stop = self.stop.clone();
         let handshaker = Arc::clone(&self.handshaker);
         self.connections.spawn(async move {
-            if let Err(error) = serve(&server, &handshaker, arrival, stop).await {
-                tracing::debug!(%error, "a connection ended before it was served");
+            let Accepted { role, security, stream, slot } = arrival;
+            tokio::select! {
+                // An evicted connection has one more turn, in which it can give the reason. It does
+                // not linger, since the next connection needs its descriptor.
+                biased;
+                served = serve(&server, &handshaker, role, security, stream, &slot, stop) => {
+                    if let Err(error) = served {
+                        tracing::debug!(%error, "a connection ended before it was served");
+                    }
+                }
+                () = slot.evicted() => {}
             }
         });
     }
@@ -83,15 +93,17 @@ impl Worker {
 async fn serve(
     server: &Server,
     handshaker: &Handshaker,
-    arrival: Accepted,
+    role: ListenerRole,
+    security: Security,
+    stream: AcceptedStream,
+    slot: &ConnectionSlot,
     stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let Accepted { role, security, stream, slot: _slot } = arrival;
     let (socket, remote): (Box<dyn ClientSocket>, _) = match stream {
         AcceptedStream::Tcp(stream, remote) => {
             let stream = TcpStream::from_std(stream)?;
             if !handshaker.speaks_tls(&stream, security).await? {
-                server.serve(stream, ClientInfo::plain(role, Some(remote)), stop).await;
+                server.serve(stream, ClientInfo::plain(role, Some(remote)), Some(slot), stop).await;
                 return Ok(());
             }
             (Box::new(stream), Some(remote))
@@ -103,6 +115,6 @@ async fn serve(
     } else {
         handshaker.accept(socket, remote, role).await?
     };
-    server.serve(socket, info, stop).await;
+    server.serve(socket, info, Some(slot), stop).await;
     Ok(())
 }

@@ -149,7 +149,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Nothing,
         |draft, value| set(&mut draft.limits.connections_max, value),
-        "Maximum number of client connections; further ones wait in the listen backlog.",
+        "Maximum number of client connections; further ones wait, or replace those of the user or \
+         address that has the most.",
     )
     .own(),
     text(
@@ -161,8 +162,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         |draft, value| {
             values::number(value).map(|count| draft.limits.connections_of_address_max = count)
         },
-        "Maximum client connections from one IP address; further ones are closed. 0 means no \
-         limit.",
+        "Maximum client connections from one IP address; beyond it, one is closed for each new \
+         one. 0 means no limit.",
     )
     .own(),
     text(

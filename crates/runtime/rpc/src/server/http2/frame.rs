@@ -109,6 +109,8 @@ pub(in crate::server) enum ConnectionError {
     Silent,
     #[error("clients hold more than --max-client-bytes, and this connection held most")]
     Evicted,
+    #[error("this client holds too many connections: close some, or raise the limit")]
+    TooManyConnections,
     #[error(transparent)]
     Io(#[from] IoError),
 }
@@ -137,7 +139,9 @@ impl ConnectionError {
     pub(super) fn reason(&self) -> Reason {
         match self {
             Self::Violation(it) => it.reason,
-            Self::HeaderTimeout | Self::Evicted => Reason::EnhanceYourCalm,
+            Self::HeaderTimeout | Self::Evicted | Self::TooManyConnections => {
+                Reason::EnhanceYourCalm
+            }
             Self::Silent | Self::Io(_) => Reason::NoError,
         }
     }
@@ -148,7 +152,7 @@ impl ConnectionError {
             Self::Violation(it) => (it.reason == Reason::EnhanceYourCalm).then_some("frames"),
             Self::HeaderTimeout => Some("header_timeout"),
             // The eviction itself is counted.
-            Self::Evicted | Self::Silent | Self::Io(_) => None,
+            Self::Evicted | Self::TooManyConnections | Self::Silent | Self::Io(_) => None,
         }
     }
 }

@@ -126,7 +126,13 @@ where
             driver.cut_at = Some(Box::pin(sleep(drain)));
             driver.session.leave();
         }
-        driver.poll(cx)
+        let turn = driver.poll(cx);
+        // A connection can lose its slot by its own request.
+        if dispatcher.has_lost_slot() {
+            return Poll::Ready(Err(ConnectionError::TooManyConnections));
+        }
+        dispatcher.set_busy(driver.session.streams.len() + driver.session.sender.output.len() > 0);
+        turn
     })
     .await;
     let closing = match &ended {

@@ -110,7 +110,8 @@ impl Served {
         let server = Arc::new(server);
         let serving = Arc::clone(&server);
         let (stop, stopped) = watch::channel(false);
-        let serve = async move { serving.serve(socket, ClientInfo::default(), stopped).await };
+        let serve =
+            async move { serving.serve(socket, ClientInfo::default(), None, stopped).await };
         Self { transport, server, task: tokio::spawn(serve), stop }
     }
 
