@@ -4,8 +4,8 @@
 //!   `file.rs::Type::function` does, too.
 //! - `etcd-semantics#name` anywhere cites the rule under that heading of `docs/etcd-semantics.md`.
 //!   Each rule there has lines that name its source in etcd and a test of ours.
-//! - Each row of `docs/limits.tsv` has all columns, and ends with the name of a function that
-//!   exists.
+//! - Each row of `docs/limits.tsv` has all columns, says how its limit is shared, and ends with the
+//!   name of a function that exists.
 //! - A link to a file, and a page cited by its path, lead somewhere; [`links`] looks at anchors and
 //!   at the contents of the book.
 
@@ -23,6 +23,14 @@ const RULES: &str = "docs/etcd-semantics.md";
 
 /// The table of all limits: tab-separated, with a header.
 const LIMITS: &str = "docs/limits.tsv";
+
+/// The values of the column `Shared` that name no other limit; `docs/limits.md` explains them.
+const UNNAMED_SHARING: [&str; 7] =
+    ["call", "step", "cache", "diagnostic", "admin", "internal", FIRST_COME];
+/// A limit that one user can take from another.
+const FIRST_COME: &str = "first come";
+/// The number of such limits. It may only fall: a new limit is shared fairly.
+const FIRST_COME_ROWS: usize = 22;
 
 /// The prefix of a cited rule's name.
 const CITATION: &str = "etcd-semantics#";
@@ -44,6 +52,7 @@ pub(crate) fn check() -> Result<()> {
     problems.extend(links::problems(&pages));
     let limits = read(LIMITS).with_context(|| format!("read {LIMITS}"))?;
     problems.extend(untested_limits(&limits, &sources));
+    problems.extend(unshared_limits(&limits, FIRST_COME_ROWS));
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.join("\n")) }
 }
 
@@ -122,6 +131,39 @@ fn untested_limits(table: &str, sources: &[Source]) -> Vec<String> {
         }
     };
     (2..).zip(rows).filter_map(problem).collect()
+}
+
+/// Rows of the table of limits that do not say how they are shared. Exactly `first_come_rows` may
+/// say that they are not.
+fn unshared_limits(table: &str, first_come_rows: usize) -> Vec<String> {
+    let mut cells = table.lines().map(|row| row.rsplit('\t').nth(1).unwrap_or_default());
+    if cells.next() != Some("Shared") {
+        return vec![format!("{LIMITS}:1: the column before Test is not Shared")];
+    }
+    let cells: Vec<&str> = cells.collect();
+    let named = cells.iter().filter_map(|cell| cell.split_once(": "));
+    let shared: BTreeSet<&str> =
+        named.filter(|(kind, _)| matches!(*kind, "turns" | "held")).map(|(_, name)| name).collect();
+    let is_valid = |cell: &str| match cell.split_once(": ") {
+        Some(("turns" | "held", name)) => !name.is_empty(),
+        Some(("behind" | "connection", name)) => shared.contains(name),
+        Some(_) => false,
+        None => UNNAMED_SHARING.contains(&cell),
+    };
+    let invalid = (2..).zip(&cells).filter(|(_, cell)| !is_valid(cell));
+    let mut problems: Vec<String> = invalid
+        .map(|(number, cell)| {
+            format!("{LIMITS}:{number}: {cell:?} is no way to share a limit: see docs/limits.md")
+        })
+        .collect();
+    let count = cells.iter().filter(|cell| **cell == FIRST_COME).count();
+    if count != first_come_rows {
+        problems.push(format!(
+            "{LIMITS}: {count} limits are {FIRST_COME:?}, not {first_come_rows}: share a new limit \
+             by principal, and lower FIRST_COME_ROWS for one that is now shared"
+        ));
+    }
+    problems
 }
 
 /// Whether a file's text has `function`, or `Type::function`.
@@ -221,5 +263,21 @@ mod tests {
         ];
         assert_eq!(problems("What\tTest\na\there\nb\tgone\nc\t\nhere\n"), expected);
         assert_eq!(problems("").len(), 1);
+    }
+
+    #[test]
+    fn limit_says_how_it_is_shared() {
+        let problems = |cell: &str, first_come_rows| {
+            let table = format!("Shared\tTest\nheld: bytes\ta\n{cell}\tb\n");
+            unshared_limits(&table, first_come_rows).len()
+        };
+        for good in ["call", "turns: reads", "behind: bytes", "connection: bytes"] {
+            assert_eq!(problems(good, 0), 0, "{good}");
+        }
+        for bad in ["", "-", "held", "held: ", "behind: reads", "call: bytes", FIRST_COME] {
+            assert_eq!(problems(bad, 0), 1, "{bad}");
+        }
+        assert_eq!([problems(FIRST_COME, 1), problems("call", 1)], [0, 1]);
+        assert_eq!(unshared_limits("What\tTest\n", 0).len(), 1);
     }
 }
