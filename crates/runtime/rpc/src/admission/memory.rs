@@ -267,6 +267,11 @@ impl MemoryAccount {
         Charge { account: Arc::clone(self), bytes: 0, shared: Some(Box::new(piece.clone())) }
     }
 
+    /// The principal of its connection.
+    pub fn principal(&self) -> Principal {
+        self.owner.principal()
+    }
+
     /// Whether its connection is to be closed. Nothing more should be allocated for it.
     pub fn is_evicted(&self) -> bool {
         self.is_evicted.load(Relaxed)

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{ELECTIONS_PER_REQUEST_MAX, Leadership, is_outdated};
 use crate::{
     TikvStore, errors::Refusal, follower::FOLLOWER_READ_FEATURE_LEVEL, machine::span_of,
-    scans::offload,
+    scans::offload_for,
 };
 
 /// The largest response that a serving thread makes. A larger one is made again elsewhere.
@@ -74,12 +74,13 @@ impl TikvStore {
                 return Ok(reply.response);
             }
         }
+        let principal = account.map(|account| account.principal()).unwrap_or_default();
         let account = account.cloned();
         let long = move || {
             let response = evaluate(RESPONSE_BYTES_MAX)?.response;
             Ok((account.map(|account| account.charge(response.encoded_len())), response))
         };
-        let scan = Box::pin(offload(&*self.config.scans, long));
+        let scan = Box::pin(offload_for(&*self.config.scans, principal, long));
         let (_charge, response) = scan.await.unwrap_or(Err(RegionError::Overloaded))?;
         Ok(response)
     }

@@ -28,7 +28,11 @@ impl RelaySlots {
 
     /// Waits until there is room for a connection that was just accepted, and spawns its task. That
     /// runs `relay` once the connection has a slot, and drops it if the slot goes to another address.
-    pub async fn spawn(&self, remote: SocketAddr, relay: impl Future<Output = ()> + Send + 'static) {
+    pub async fn spawn(
+        &self,
+        remote: SocketAddr,
+        relay: impl Future<Output = ()> + Send + 'static,
+    ) {
         let Some(slot) = self.slots.take(Some(remote.ip())).await else { return };
         let info = ClientInfo::plain(ListenerRole::Clients, Some(remote));
         slot.set_busy(true);
