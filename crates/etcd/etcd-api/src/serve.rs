@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::{Request, Response, request::Parts};
+use http::{HeaderMap, Request, Response, request::Parts};
 use quorate_etcd_common::methods::Method;
 pub use quorate_rpc::server::{
     ClientPort, HTTP2_DEBUG, ListenAddress, ParseAddressError, Running, ServeError, try_addresses,
@@ -116,6 +116,11 @@ impl Service for Front {
         request: Request<RequestBody>,
     ) -> HttpFuture {
         Box::pin(endpoints::serve(self, request))
+    }
+
+    fn identify(&self, headers: &HeaderMap) {
+        // The user of a certificate is known since the connection began.
+        self.claimant_of(headers);
     }
 
     /// The gateway's locks, and its streams, whose responses begin only with the first message.

@@ -43,7 +43,10 @@ pub(crate) fn member_at(level: u8) -> Memory {
 }
 
 pub(crate) fn member_with(level: u8, limits: WatchLimits) -> Memory {
-    let server = Memory::new(limits);
+    with_users(Memory::new(limits), level)
+}
+
+pub(crate) fn with_users(server: Memory, level: u8) -> Memory {
     server.apply(&Command::RaiseLevel(level)).unwrap();
     for name in [ROOT, ANN, BOB] {
         let perm = Some(Permission {
@@ -135,7 +138,7 @@ pub(crate) async fn error_of(call: Call<'_>) -> String {
 
 /// A runtime with one thread for blocking work, which [`occupy_blocking_thread`] can take.
 pub(crate) fn narrow_runtime() -> Runtime {
-    Builder::new_current_thread().enable_time().max_blocking_threads(1).build().unwrap()
+    Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap()
 }
 
 /// Blocking work waits until the result is dropped.

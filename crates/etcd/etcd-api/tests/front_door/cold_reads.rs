@@ -56,7 +56,7 @@ const COLD: u8 = 0xc0;
 const VALUE_BYTES: usize = 10_000;
 
 #[derive(Default)]
-struct Disk {
+pub(crate) struct Disk {
     jobs: Mutex<VecDeque<Box<dyn FnOnce() + Send>>>,
     front: OnceLock<Weak<Front>>,
     /// Each get and scan needs the disk, even if it finds nothing.
@@ -94,7 +94,12 @@ impl Disk {
         self.reads.lock().unwrap().len()
     }
 
-    fn run_jobs(&self) {
+    /// From now on each get and scan needs the disk.
+    pub(crate) fn hold_all(&self) {
+        self.holds_all.store(true, Relaxed);
+    }
+
+    pub(crate) fn run_jobs(&self) {
         let jobs = std::mem::take(&mut *self.jobs.lock().unwrap());
         for job in jobs {
             job();
@@ -159,12 +164,17 @@ impl View for OnDisk<Arc<dyn View>> {
     }
 }
 
+/// A member without keys, which caches none.
+pub(crate) fn member_on(disk: &Arc<Disk>) -> Memory {
+    let store = Store::open(Box::new(OnDisk(MemoryEngine::new(), Arc::clone(disk)))).unwrap();
+    let limits = StoreLimits { key_cache_bytes_max: 0, ..StoreLimits::default() };
+    Memory::over(store.with_limits(limits), WatchLimits::default())
+}
+
 /// A hundred values under each of `cold/` and `warm/`, and under `mixed/`, whose second half is
 /// cold.
 fn server(disk: &Arc<Disk>) -> Memory {
-    let store = Store::open(Box::new(OnDisk(MemoryEngine::new(), Arc::clone(disk)))).unwrap();
-    let limits = StoreLimits { key_cache_bytes_max: 0, ..StoreLimits::default() };
-    let server = Memory::over(store.with_limits(limits), WatchLimits::default());
+    let server = member_on(disk);
     for (prefix, cold_from) in [("cold", 0), ("mixed", 55), ("warm", 100)] {
         for number in 0..100 {
             let value = vec![if number >= cold_from { COLD } else { number }; VALUE_BYTES].into();

@@ -31,6 +31,7 @@ mod rates;
 mod raw;
 mod reflection;
 mod server;
+mod shared_limits;
 mod stalled;
 mod tenants;
 mod turns;

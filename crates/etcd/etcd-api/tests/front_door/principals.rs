@@ -235,7 +235,7 @@ async fn reads_at_the_barrier_are_counted_only_in_a_divided_cluster() {
 async fn tenant_whose_renewals_are_slow_has_half_of_the_calls_to_the_leader() {
     for (is_divided, expected) in [(false, Load::default()), (true, Load { used: 2, waiting: 2 })] {
         let member = Member::new(is_divided, Limits { leader_calls_max: 4, ..limits() });
-        let _delayed = member.server.delay_renewals();
+        let _delayed = member.server.delay_leader();
         let fronts = [RED; 4].map(|user| front_of(&member.front, user));
         let mut renewals = fronts.each_ref().map(|it| Box::pin(lease::keep_alive(it, vec![LEASE])));
         assert!(renewals.iter_mut().all(|it| it.now_or_never().is_none()));

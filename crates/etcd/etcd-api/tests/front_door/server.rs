@@ -60,8 +60,8 @@ struct Inner {
     proposals_kept: Mutex<Option<Vec<Admitted>>>,
     /// Proposals wait while this is locked for writing.
     proposal_gate: tokio::sync::RwLock<()>,
-    /// The same for renewals.
-    renewal_gate: tokio::sync::RwLock<()>,
+    /// The same for read barriers and renewals.
+    leader_gate: tokio::sync::RwLock<()>,
     /// Committed, and applied at a later wait for the quorum: after so many others.
     unapplied: Mutex<Option<(usize, Command)>>,
     /// The next wait for the quorum lasts until this is closed.
@@ -105,7 +105,7 @@ impl Memory {
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
             proposal_gate: tokio::sync::RwLock::new(()),
-            renewal_gate: tokio::sync::RwLock::new(()),
+            leader_gate: tokio::sync::RwLock::new(()),
             unapplied: Mutex::new(None),
             stall: Mutex::new(None),
             defragmenting: tokio::sync::Mutex::new(()),
@@ -140,9 +140,15 @@ impl Memory {
         self.0.proposal_gate.try_write().unwrap()
     }
 
-    /// Renewals wait until the guard is dropped.
-    pub(crate) fn delay_renewals(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
-        self.0.renewal_gate.try_write().unwrap()
+    /// Read barriers and renewals wait until the guard is dropped.
+    pub(crate) fn delay_leader(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
+        self.0.leader_gate.try_write().unwrap()
+    }
+
+    async fn reach_leader(&self) {
+        if self.0.leader_gate.try_read().is_err() {
+            drop(self.0.leader_gate.read().await);
+        }
     }
 
     /// Commits `command` elsewhere during the wait for the quorum that follows `skipped` others.
@@ -341,6 +347,7 @@ impl Backend for Memory {
 
     async fn read_barrier(&self) -> Result<(), ServerError> {
         self.0.reading_threads.lock().unwrap().insert(thread::current().id());
+        self.reach_leader().await;
         self.wait_for_quorum().await;
         self.needs_leader()
     }
@@ -402,9 +409,7 @@ impl Backend for Memory {
 
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
         self.needs_leader()?;
-        if self.0.renewal_gate.try_read().is_err() {
-            drop(self.0.renewal_gate.read().await);
-        }
+        self.reach_leader().await;
         self.0.renewals.fetch_add(1, Relaxed);
         let now = self.now_ns();
         let mut lessor = self.0.lessor.lock().unwrap();

@@ -72,7 +72,8 @@ fn table_files(limit: usize) -> usize {
 fn reserved(limit: usize, config: &ServerConfig) -> usize {
     let threads = NonZero::new(config.client_threads).or(thread::available_parallelism().ok());
     let engines = 1 + usize::from(config.features().has(Feature::Regions));
-    OWN + GUESTS_MAX + PER_THREAD * threads.map_or(1, NonZero::get)
+    OWN + GUESTS_MAX
+        + PER_THREAD * threads.map_or(1, NonZero::get)
         + engines * (table_files(limit) + WRITTEN_PER_ENGINE)
         + quorate_net::Limits::default().unauthenticated_max
         + PER_PEER * config.initial_cluster.len()
