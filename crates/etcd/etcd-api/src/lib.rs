@@ -53,6 +53,7 @@ pub use admission::{
 };
 pub use backend::layers;
 pub use bugs::HandlerBug;
+pub use clock::rate_clock_ns;
 pub use console::{ConsolePages, ConsoleVisitor, JsonAnswer};
 pub use dyn_backend::DynBackend;
 pub use front::Front;
@@ -61,4 +62,4 @@ pub use handle::tikv_clients::SAFE_POINT_KEY;
 pub use quorate_etcd_common::json;
 pub use quorate_rpc::admission::{Division, Load};
 pub use settings::{HttpAccess, Layers, MESSAGE_OVERHEAD_BYTES, Settings};
-pub use tikv::{CallUser, TikvSide, Users, rate_clock_ns};
+pub use tikv::{CallUser, TikvSide, Users};

@@ -1,10 +1,6 @@
 //! The interface between etcd's API and TiKV's.
 
-use std::{
-    fmt,
-    sync::{LazyLock, Weak},
-    time::Instant,
-};
+use std::{fmt, sync::Weak};
 
 use http::HeaderMap;
 use quorate_etcd_kv::auth::Privilege;
@@ -47,10 +43,4 @@ pub trait CallUser: Send + Sync {
 
     /// The same for work that a built-in role allows too.
     fn check_privilege(&self, privilege: Privilege) -> Result<(), ServerError>;
-}
-
-/// The time by which rates are measured. Both APIs draw on the same rate of a user.
-pub fn rate_clock_ns() -> u64 {
-    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
-    u64::try_from(EPOCH.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -24,7 +24,7 @@ use quorate_rpc::admission::Permit;
 
 pub use self::error::{MembersError, ServerError};
 use crate::{
-    Division, open_views::OpenViews, tikv::rate_clock_ns, trace::SpanParent, watches::Watches,
+    Division, clock::rate_clock_ns, open_views::OpenViews, trace::SpanParent, watches::Watches,
 };
 
 /// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share

@@ -323,6 +323,8 @@ impl Front {
         let ticket = match self.route(&command).await? {
             WriteRoute::Here(ticket) => ticket,
             WriteRoute::Forwarded(reply) => {
+                // It has stored nothing here, and costs its size.
+                charge.iter().for_each(|it| it.settle(crate::rate_clock_ns, 0));
                 return Ok(PermittedResponse { response: *reply, permit: None });
             }
         };

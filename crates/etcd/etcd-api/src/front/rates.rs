@@ -14,7 +14,7 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::etcdserverpb::TxnRequest;
 
 use super::Front;
-use crate::{backend::ServerError, tikv::rate_clock_ns};
+use crate::{backend::ServerError, clock::rate_clock_ns};
 
 impl Front {
     /// Counts a call with this `message`, or refuses it if its user is above its rate.

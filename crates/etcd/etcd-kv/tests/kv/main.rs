@@ -33,6 +33,7 @@ mod resident;
 mod slices;
 mod streams;
 mod takeover;
+mod tenants;
 mod txn_ranges;
 mod txns;
 mod world;
