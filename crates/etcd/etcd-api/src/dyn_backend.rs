@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply,
-    auth::{Caller, Privilege},
+    auth::{AuthStore, Caller, Privilege},
 };
 use quorate_etcd_proto::{
     etcdserverpb::Member,
@@ -77,7 +77,7 @@ dyn_backend! {
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
-    fn has_limits() -> bool;
+    fn limits() -> Option<Arc<AuthStore>>;
     fn division() -> Division;
     fn lease_count() -> usize;
     fn lease_count_of(user: &str) -> usize;

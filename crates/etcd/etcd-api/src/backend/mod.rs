@@ -14,7 +14,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply, Requester,
-    auth::{Caller, Privilege, ROOT, WriteCharge},
+    auth::{AuthStore, Caller, Privilege, ROOT, WriteCharge},
 };
 use quorate_etcd_proto::{
     etcdserverpb::Member,
@@ -100,9 +100,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         Division::default()
     }
 
-    /// Whether any quota or rate is in force. Every write asks, so a server makes it cheap.
-    fn has_limits(&self) -> bool {
-        self.reader().auth().tenants().has_limits()
+    /// The newest users and limits, if any quota or rate is in force. Every call with a user and
+    /// every write asks, so a server makes it cheap.
+    fn limits(&self) -> Option<Arc<AuthStore>> {
+        let reader = self.reader();
+        reader.auth().tenants().has_limits().then(|| Arc::clone(reader.auth()))
     }
 
     /// As [`Backend::confirm_root`], for work that a built-in role allows too.

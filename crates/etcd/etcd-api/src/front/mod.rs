@@ -324,7 +324,9 @@ impl Front {
             WriteRoute::Here(ticket) => ticket,
             WriteRoute::Forwarded(reply) => {
                 // It has stored nothing here, and costs its size.
-                charge.iter().for_each(|it| it.settle(crate::rate_clock_ns, 0));
+                if let Some(charge) = charge {
+                    charge.settle(crate::rate_clock_ns, 0);
+                }
                 return Ok(PermittedResponse { response: *reply, permit: None });
             }
         };

@@ -7,8 +7,8 @@ use std::any::Any;
 
 use quorate_calls::Rate;
 use quorate_etcd_kv::{
-    Command, Reader, RequestError,
-    auth::{Demand, WriteCharge},
+    Command, RequestError,
+    auth::{AuthStore, Demand, WriteCharge},
     check,
 };
 use quorate_etcd_proto::etcdserverpb::TxnRequest;
@@ -20,10 +20,11 @@ impl Front {
     /// Counts a call with this `message`, or refuses it if its user is above its rate.
     #[inline]
     pub(crate) fn pace(&self, rate: Rate, message: &dyn Any) -> Result<(), ServerError> {
-        let is_paced = rate != Rate::Exempt && self.caller.is_some() && self.backend.has_limits();
-        let Some(caller) = self.caller.as_ref().filter(|_| is_paced) else { return Ok(()) };
-        let reader = self.backend.reader();
-        let Some(pace) = reader.auth().pace_of(caller) else { return Ok(()) };
+        let Some(caller) = self.caller.as_ref().filter(|_| rate != Rate::Exempt) else {
+            return Ok(());
+        };
+        let Some(limits) = self.backend.limits() else { return Ok(()) };
+        let Some(pace) = limits.pace_of(caller) else { return Ok(()) };
         let writes = rate == Rate::Write
             || message.downcast_ref::<TxnRequest>().is_some_and(check::takes_space);
         let demand = if writes { Demand::Write(0) } else { Demand::Request };
@@ -37,28 +38,22 @@ impl Front {
         command: &Command,
         bytes: usize,
     ) -> Result<Option<WriteCharge>, ServerError> {
-        if !self.backend.has_limits() {
-            return Ok(None);
+        let Some(limits) = self.backend.limits() else { return Ok(None) };
+        if limits.may_exceed_quota(command) {
+            Box::pin(self.refuse_if_full(command)).await?;
         }
-        {
-            let reader = self.backend.reader();
-            if !reader.may_exceed_quota(command) {
-                return self.charge(&reader, command, bytes);
-            }
-        }
-        Box::pin(self.refuse_if_full(command)).await?;
-        self.charge(&self.backend.reader(), command, bytes)
+        self.charge(&limits, command, bytes)
     }
 
     /// Changes of users are free, since they are the way to change a rate.
     fn charge(
         &self,
-        reader: &Reader,
+        limits: &AuthStore,
         command: &Command,
         bytes: usize,
     ) -> Result<Option<WriteCharge>, ServerError> {
         let caller = self.caller.as_ref().filter(|_| !matches!(command, Command::Auth(_)));
-        let Some(pace) = caller.and_then(|it| reader.auth().pace_of(it)) else { return Ok(None) };
+        let Some(pace) = caller.and_then(|it| limits.pace_of(it)) else { return Ok(None) };
         let charge = pace.charge(rate_clock_ns(), bytes, command.takes_space());
         charge.map(Some).ok_or(ServerError::TooManyRequests)
     }
@@ -75,7 +70,7 @@ impl Front {
         if !self.look_up(command, exceeds).await?? {
             return Ok(());
         }
-        self.backend.reader().count_quota_refusal(command);
+        self.backend.reader().auth().count_quota_refusal(command);
         Err(RequestError::NoSpace.into())
     }
 }

@@ -54,7 +54,7 @@ impl<'a> Access<'a> {
             return Ok(Self { store, view, user: None, is_unlimited: true, steps_left: None });
         }
         let caller = caller.ok_or(AuthError::UserEmpty)?;
-        let user = store.users.get(caller.user.as_bytes()).map(|user| &**user);
+        let user = store.user_of(caller);
         let tokens_from = user.map_or(Caller::TIMELESS, |user| user.tokens_from);
         if caller.revision < tokens_from.max(store.tokens_from) {
             return Err(AuthError::InvalidToken);

@@ -11,7 +11,7 @@ use quorate_etcd_proto::{
     inspect::{Quota, Rate},
 };
 
-use super::{AuthError, AuthStore, LimitIndex, MergedGrants, Privilege, ROOT, User};
+use super::{AuthError, AuthStore, Lookups, MergedGrants, Privilege, ROOT, User};
 use crate::{COMMAND_VERSION_FIRST, Command, FEATURE_LEVEL_TENANTS, KeyRange};
 
 /// The size limit for users and roles, which every member holds in memory. Additions beyond it are
@@ -204,7 +204,7 @@ impl AuthStore {
         change: AuthChange,
     ) -> Result<(), AuthError> {
         self.merged = MergedGrants::default();
-        self.limit_index = LimitIndex::default();
+        self.lookups = Lookups::default();
         let counts = match change {
             AuthChange::Enable(true) => self.enable(),
             AuthChange::Enable(false) => Ok(self.disable()),

@@ -15,7 +15,7 @@
 mod access;
 mod change;
 mod etcd_access;
-mod limit_index;
+mod lookups;
 mod merged;
 mod pace;
 mod privilege;
@@ -31,7 +31,7 @@ pub use access::{Access, Right};
 use bytes::Bytes;
 pub use change::{AUTH_BYTES_MAX, AuthChange, AuthCommand};
 pub(crate) use etcd_access::EtcdAccess;
-use limit_index::LimitIndex;
+use lookups::Lookups;
 use merged::MergedGrants;
 pub use pace::{Demand, Pace, WriteCharge};
 pub use privilege::Privilege;
@@ -168,7 +168,7 @@ pub struct AuthStore {
     ignores_empty_keys: bool,
     merged: MergedGrants,
     tenants: Tenants,
-    limit_index: LimitIndex,
+    lookups: Lookups,
 }
 
 #[derive(Clone)]

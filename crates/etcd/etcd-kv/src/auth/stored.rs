@@ -8,7 +8,7 @@ use prost::Message;
 use quorate_engine::{Direction, Staged, Table, View};
 use quorate_etcd_proto::authpb;
 
-use super::{AuthStore, LimitIndex, MergedGrants, Role, Tenants, User};
+use super::{AuthStore, Lookups, MergedGrants, Role, Tenants, User};
 use crate::{
     Error, FEATURE_LEVEL_RECOVERY,
     cluster::feature_level,
@@ -49,7 +49,7 @@ impl AuthStore {
     /// Takes on the rules of a feature level that the group has reached.
     pub(crate) fn note_level(&mut self, level: u8) {
         self.tenants.note_level(level);
-        self.limit_index = LimitIndex::default();
+        self.lookups = Lookups::default();
         if level >= FEATURE_LEVEL_RECOVERY && !self.ignores_empty_keys {
             self.ignores_empty_keys = true;
             self.merged = MergedGrants::default();
@@ -63,7 +63,6 @@ impl AuthStore {
     pub(crate) fn skip_revisions(&mut self, staged: &mut Staged, revisions: u64) {
         self.revision = self.revision.saturating_add(revisions);
         self.tokens_from = self.revision;
-        self.limit_index = LimitIndex::default();
         self.put_head(staged);
     }
 

@@ -6,6 +6,9 @@
 
 use crate::wire::{push_varint, varint};
 
+/// The first allocation for recent versions. It saves the smallest steps of a vector's growth.
+const RECENT_BYTES_MIN: usize = 64;
+
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The versions that a count has found: one run for each of its slices.
@@ -31,6 +34,9 @@ impl History {
 
     /// Adds a version that was replaced at `revision`, which is no earlier than the last one.
     pub(super) fn push(&mut self, revision: i64, bytes: u64) {
+        if self.recent.encoded.capacity() == 0 {
+            self.recent.encoded.reserve(RECENT_BYTES_MIN);
+        }
         self.recent.push(revision, bytes);
         self.bytes += bytes;
     }

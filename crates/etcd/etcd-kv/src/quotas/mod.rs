@@ -212,14 +212,16 @@ impl Accounts {
         bytes: u64,
         replaces: bool,
     ) -> Result<(), ReadError> {
-        let found = self.find(key).and_then(|at| self.by_prefix.values_mut().get_mut(at));
+        let Some(at) = self.by_prefix.position(key) else { return Ok(()) };
+        self.last = at;
+        let found = self.by_prefix.values_mut().get_mut(at);
         let has_limits = |it: &&mut Account| it.quota.bytes_max > 0 || it.quota.keys_max > 0;
         let Some(account) = found.filter(has_limits) else { return Ok(()) };
         if !matches!(account.progress, Progress::Counted) {
             account.finish_count(view, compact_revision)?;
         }
         if account.added.keys == 0 {
-            self.claimed.push(self.last);
+            self.claimed.push(at);
         }
         account.added.add_version(bytes);
         if self.is_net {

@@ -10,22 +10,42 @@ use super::{
     limits::{Amount, Claim},
     put_bytes,
 };
-use crate::{Command, KeyRange, ReadError, Reader, is_costly, mvcc::index::IndexRange};
+use crate::{
+    Command, KeyRange, ReadError, Reader, auth::AuthStore, is_costly, mvcc::index::IndexRange,
+};
 
-impl Reader {
+impl AuthStore {
     /// Whether [`Reader::exceeds_quota`] may be true. It reads nothing.
     pub fn may_exceed_quota(&self, command: &Command) -> bool {
         let claim = only_put(command).and_then(|(put, _)| self.claim(put));
         claim.is_some_and(|(claim, _)| !claim.fits(Amount::default()))
     }
 
+    /// Counts that this member has refused such a command.
+    pub fn count_quota_refusal(&self, command: &Command) {
+        if let Some((_, gauges)) = only_put(command).and_then(|(put, _)| self.claim(put)) {
+            gauges.count_refusal();
+        }
+    }
+
+    #[inline]
+    fn claim(&self, put: &pb::PutRequest) -> Option<(Claim<'_>, &Gauges)> {
+        let (quota, gauges) = self.quota_of_key(&put.key)?;
+        let (live, history_bytes) = gauges.get();
+        let added = Amount { keys: 1, bytes: put_bytes(put.key.len(), put.value.len()) };
+        let is_net = self.tenants().judges_net_change();
+        Some((Claim { quota, is_net, live, history_bytes, added }, gauges))
+    }
+}
+
+impl Reader {
     /// Whether it is certain that a quota would refuse `command` in this state.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
     pub fn exceeds_quota(&self, command: &Command) -> Result<bool, ReadError> {
         let Some((put, compare)) = only_put(command) else { return Ok(false) };
-        let Some((claim, gauges)) = self.claim(put) else { return Ok(false) };
+        let Some((claim, gauges)) = self.auth().claim(put) else { return Ok(false) };
         // Apply gives these errors first.
         let may_fail_otherwise = self.is_corrupt()
             || self.standby_refusal().is_some()
@@ -40,22 +60,6 @@ impl Reader {
         }
         let comparisons = pb::TxnRequest { compare: compare.to_vec(), ..pb::TxnRequest::default() };
         Ok(self.txn(&comparisons)?.succeeded)
-    }
-
-    /// Counts that this member has refused such a command.
-    pub fn count_quota_refusal(&self, command: &Command) {
-        if let Some((_, gauges)) = only_put(command).and_then(|(put, _)| self.claim(put)) {
-            gauges.count_refusal();
-        }
-    }
-
-    fn claim(&self, put: &pb::PutRequest) -> Option<(Claim<'_>, &Gauges)> {
-        let auth = self.auth();
-        let (quota, gauges) = auth.quota_of_key(&put.key)?;
-        let (live, history_bytes) = gauges.get();
-        let added = Amount { keys: 1, bytes: put_bytes(put.key.len(), put.value.len()) };
-        let is_net = auth.tenants().judges_net_change();
-        Some((Claim { quota, is_net, live, history_bytes, added }, gauges))
     }
 }
 

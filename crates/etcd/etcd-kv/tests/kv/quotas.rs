@@ -145,7 +145,8 @@ fn apply_checked(world: &mut World, command: &Command, seed: u64) -> Option<Requ
     let is_modelled = reader.auth().tenants().judges_net_change()
         && matches!(command, Command::Put(_) | Command::Txn(_));
     let allowed = is_modelled.then(|| is_allowed(&world.store, command)).flatten();
-    let is_foreseen = reader.may_exceed_quota(command) && reader.exceeds_quota(command).unwrap();
+    let is_foreseen =
+        reader.auth().may_exceed_quota(command) && reader.exceeds_quota(command).unwrap();
     let is_counted = !world.store.is_counting_usage();
     let error = world.apply(command).err();
     let is_refused = error == Some(RequestError::NoSpace);
@@ -293,12 +294,17 @@ fn refusal_is_foreseen_only_if_it_is_certain() {
     ] {
         assert_eq!(before.exceeds_quota(&command).unwrap(), is_foreseen, "{command:?}");
     }
+    assert!(!before.auth().may_exceed_quota(&Command::Put(put("b/1", ""))));
+    before.auth().count_quota_refusal(&swap(0, ""));
+    assert_eq!(before.auth().tenants().quota(b"a/").unwrap().refused, 1);
     // The usage is the newest, and the keys are those of the reader.
     world.delete("a/3", "");
     world.put("a/4", "");
     assert!(!before.exceeds_quota(&Command::Put(new)).unwrap());
 
     let newer = Command::Put(put("a/5", ""));
+    let roomy = with_three_keys(FEATURE_LEVEL_NET_QUOTAS, 0, 4).reader();
+    assert!(!roomy.auth().may_exceed_quota(&newer));
     assert!(world.reader().exceeds_quota(&newer).unwrap());
     world.apply(&Command::Alarm(pb::AlarmRequest { action: 1, member_id: 1, alarm: 2 })).unwrap();
     assert!(!world.reader().exceeds_quota(&newer).unwrap(), "the alarm's error comes first");

@@ -101,6 +101,15 @@ fn deleted_user_is_recorded_and_loses_its_rate() {
     let auth = world.reader().auth().clone();
     assert_eq!(["ann", "bob", "eve"].map(|name| auth.is_retired(name)), [true, false, false]);
     assert_eq!(auth.tenants().paces().count(), 0);
+    for level in [FEATURE_LEVEL_TENANTS - 1, FEATURE_LEVEL_TENANTS] {
+        let reader = restored(&world.store, level).reader();
+        let is_served =
+            |name| reader.access(Some(&Caller::certified(name))).unwrap().not_retired(name).is_ok();
+        assert_eq!(
+            ["ann", "bob", "eve"].map(is_served),
+            [level < FEATURE_LEVEL_TENANTS, true, true]
+        );
+    }
     change(&mut world, AuthChange::UserAdd(User { name: "ann".into(), ..<_>::default() })).unwrap();
     assert_eq!(world.reopen().reader().auth().tenants().retired_names().unwrap().count(), 0);
 }

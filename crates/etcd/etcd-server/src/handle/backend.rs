@@ -22,7 +22,7 @@ use quorate_etcd_api::{
 use quorate_etcd_disk::backup::Export;
 use quorate_etcd_kv::{
     Command, HashKv, ReadError, Reader, Reply, RequestError,
-    auth::{Caller, ROOT},
+    auth::{AuthStore, Caller, ROOT},
 };
 use quorate_etcd_kv::{auth::Privilege, lessor::lease_owner};
 use quorate_etcd_member::{Bug, later_member_id};
@@ -399,8 +399,8 @@ impl Backend for Handle {
         }))
     }
 
-    fn has_limits(&self) -> bool {
-        self.0.state.division.is_divided()
+    fn limits(&self) -> Option<Arc<AuthStore>> {
+        self.0.state.division.is_divided().then(|| self.0.state.reader.auth())
     }
 
     fn division(&self) -> Division {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use quorate_etcd_kv::Reader;
+use quorate_etcd_kv::{Reader, auth::AuthStore};
 
 #[derive(Debug)]
 pub(crate) struct NewestReader(RwLock<Arc<Reader>>);
@@ -23,6 +23,11 @@ impl NewestReader {
     /// The same as a copy of [`Self::load`]'s, with one shared count less to change.
     pub(crate) fn copy(&self) -> Reader {
         Reader::clone(&self.0.read())
+    }
+
+    /// Its users and limits, which cost less than a copy.
+    pub(crate) fn auth(&self) -> Arc<AuthStore> {
+        Arc::clone(self.0.read().auth())
     }
 
     pub(crate) fn store(&self, reader: Arc<Reader>) {

@@ -76,7 +76,7 @@ fn rate_is_charged_with_what_apply_has_stored() {
     for command in [put, user.into(), AuthChange::RateSet(rate).into()] {
         cluster.propose(leader, &command).unwrap();
     }
-    cluster.run_until(|it| (0..3).all(|number| it.handle(number).has_limits()));
+    cluster.run_until(|it| (0..3).all(|number| it.handle(number).limits().is_some()));
     let front = Front::new(cluster.handle(follower), Settings::default(), Arc::default());
     let front = front.for_caller(Some(Caller::certified("ann")));
     let all = DeleteRangeRequest { key: vec![0].into(), range_end: vec![0].into(), prev_kv: false };
