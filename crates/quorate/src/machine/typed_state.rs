@@ -85,3 +85,23 @@ impl Unreadable {
         error.is::<Self>() || error.downcast_ref::<BoxError>().is_some_and(|it| it.is::<Self>())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unreadable_state_gets_another_form() {
+        let tried = |error: fn() -> anyhow::Error| {
+            let mut forms = Vec::new();
+            let attempt = |form| {
+                forms.push(form);
+                Err::<(), _>(error())
+            };
+            Form::first_readable(Form::CURRENT, attempt).unwrap_err();
+            forms
+        };
+        assert_eq!(tried(|| Unreadable::Changed("a field".into()).into()), Form::CURRENT);
+        assert_eq!(tried(|| anyhow::anyhow!("the disk is full")), [Form::Named]);
+    }
+}

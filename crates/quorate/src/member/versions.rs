@@ -142,3 +142,21 @@ impl<M: StateMachine> Member<M> {
         Decoder::whole(&reply, Decoder::version)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_node::PeerInfo;
+
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn raise_is_refused_while_a_member_runs_an_older_release() {
+        let mut cluster = TestCluster::new(3);
+        let third = cluster.member(3).process().host.peer_info();
+        let member = cluster.member(1);
+        let older = PeerInfo { command_version: DEPLOYS_VERSION - 1, ..third };
+        member.process().host.admits(NodeId(3), older);
+        assert_eq!(cluster.run(member.raise_version(1)), Err(Error::OlderRelease));
+    }
+}

@@ -145,7 +145,38 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use quorate_raft::NodeId;
+
     use super::*;
+    use crate::{process::replicas::ReplicaPhase, test_cluster::TestCluster};
+
+    #[test]
+    fn removed_replica_stays_until_its_answer_is_recorded() {
+        let mut cluster = TestCluster::new(3);
+        cluster.create(7);
+        let shard = cluster.replica(3, 7);
+        cluster.run(shard.submit(b"+")).unwrap();
+        cluster.crash(3);
+        cluster.pass(Duration::from_secs(10));
+        let first = cluster.member(1);
+        cluster.run(first.remove_group(7)).unwrap();
+        cluster.start(3);
+        let third = cluster.member(3);
+        let process = third.process();
+        cluster.until(|_| process.records().is_some_and(|it| it.removed_groups.contains(&7)));
+        (1..=2).for_each(|id| cluster.crash(id));
+        cluster.pass(Duration::from_secs(10));
+        let group = process.group(GroupId(7)).unwrap();
+        assert!(!process.host.has_removed(GroupId(7)));
+        assert!(process.owed_answer(&process.records().unwrap(), &group).is_some());
+        assert!(matches!(group.phase(), ReplicaPhase::Closed), "{:?}", group.phase());
+        (1..=2).for_each(|id| cluster.start(id));
+        cluster.until(|_| process.group(GroupId(7)).is_none());
+        let records = process.records().unwrap();
+        assert!(records.removal(7).unwrap().answer_of(NodeId(3)).unwrap().replica.is_some());
+    }
 
     #[test]
     fn reason_is_cut_between_characters() {

@@ -105,3 +105,27 @@ fn hand_over(group: &Group, to: NodeId) {
     };
     group.replica.inspect(Waiter::Call(Box::new(inspected)));
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::test_cluster::{SEGMENT_BYTES, TestCluster};
+
+    #[test]
+    fn full_member_is_given_no_group() {
+        let mut cluster = TestCluster::new(3);
+        (7..13).for_each(|group| cluster.create(group));
+        let shards: Vec<_> = (7..13).map(|group| cluster.replica(1, group)).collect();
+        let leads = || shards.iter().any(|it| it.leader() == Some(3));
+        cluster.until(|_| leads());
+        cluster.leave(3, Some(SEGMENT_BYTES));
+        cluster.until(|_| shards.iter().all(|it| matches!(it.leader(), Some(1 | 2))));
+        for _ in 0..500 {
+            cluster.pass(Duration::from_millis(20));
+            assert!(!leads());
+        }
+        cluster.leave(3, None);
+        cluster.until(|_| leads());
+    }
+}

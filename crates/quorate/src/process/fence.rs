@@ -284,6 +284,20 @@ mod tests {
     }
 
     #[test]
+    fn fenced_replica_names_no_leader() {
+        let mut cluster = TestCluster::new(1);
+        cluster.create(7);
+        let shard = cluster.replica(1, 7);
+        let leaders = |cluster: &mut TestCluster| {
+            (shard.leader(), cluster.run(shard.subscribe().next()).unwrap().leader)
+        };
+        cluster.until(|_| shard.leader().is_some());
+        assert_eq!(leaders(&mut cluster), (Some(1), Some(1)));
+        shard.process().router.fence.closes_at.store(0, SeqCst);
+        assert_eq!(leaders(&mut cluster), (None, None));
+    }
+
+    #[test]
     fn fence_closes_by_itself_when_no_tick_extends_it() {
         let now = Arc::<AtomicU64>::default();
         let fence = Fence::new(Clock::Simulated(Arc::clone(&now)));

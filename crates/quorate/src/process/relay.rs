@@ -62,3 +62,27 @@ impl Process {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn reply_to_an_earlier_run_does_not_open_the_fence() {
+        let mut cluster = TestCluster::new(3);
+        cluster.create(7);
+        let records = library_state::of_records(&cluster.member(2).process().records().unwrap());
+        (1..=3).for_each(|id| cluster.crash(id));
+        cluster.start(1);
+        let process = Arc::clone(cluster.member(1).process());
+        for (run, opens) in [(process.run ^ 1, false), (process.run, true)] {
+            let reply = Encoder::collect(|to| to.u8(RECORDS).u64(run).u64(0).u64(1).raw(&records));
+            process.take_records(&reply);
+            cluster.pass(Duration::from_secs(1));
+            assert_eq!(process.router.fence.is_confirmed(), opens);
+        }
+    }
+}

@@ -169,7 +169,58 @@ impl SnapshotFile {
 
 #[cfg(test)]
 mod tests {
+    use std::{future::poll_fn, pin::pin, task::Poll};
+
     use super::*;
+    use crate::{Recovery, test_cluster::TestCluster};
+
+    #[test]
+    fn only_copies_cover_the_state_of_a_removed_replica() {
+        let mut cluster = TestCluster::new(1);
+        cluster.create(7);
+        let member = cluster.member(1);
+        let shard = cluster.replica(1, 7);
+        cluster.run(shard.submit(b"+")).unwrap();
+        let last = shard.applied();
+        cluster.run(member.remove_group(7)).unwrap();
+        let process = member.process();
+        cluster.until(|_| process.group(GroupId(7)).is_none());
+        assert_eq!(process.cover_without_replica(GroupId(7)), Cover::UpTo(last));
+
+        // A file that somebody has put there says nothing of a replica that never was here.
+        let host = &process.host;
+        let copy = set_aside::files(host, GroupId(7)).unwrap().remove(0);
+        let other = host.config.data_dir.join(set_aside::short_name(GroupId(8)));
+        snapshot::link(host, &copy, &other).unwrap();
+        assert_eq!(process.cover_without_replica(GroupId(8)), Cover::Nothing);
+        set_aside::delete(host, GroupId(7)).unwrap();
+        assert_eq!(process.cover_without_replica(GroupId(7)), Cover::Nothing);
+    }
+
+    #[test]
+    fn state_is_a_leftover_only_for_an_empty_successor_with_a_trace_of_its_predecessor() {
+        let mut cluster = TestCluster::new(2);
+        cluster.create(7);
+        let [first, second] = [1, 2].map(|id| cluster.member(id));
+        let process = second.process();
+        let judged = || {
+            let group = process.group(GroupId(7)).unwrap();
+            [0, 5].map(|owner| process.has_leftover(&group, owner))
+        };
+        assert_eq!(judged(), [false, false]);
+        let shard = cluster.replica(1, 7);
+        cluster.run(shard.backup("data/monday")).unwrap();
+        let mut recovery = pin!(first.recover(7, Recovery::RollBack, "data/monday"));
+        cluster.run(poll_fn(|context| {
+            if process.group(GroupId(7)).is_some_and(|it| it.is_unfilled()) {
+                return Poll::Ready(());
+            }
+            recovery.as_mut().poll(context).map(|it| panic!("it was never empty: {it:?}"))
+        }));
+        assert_eq!(judged(), [true, true]);
+        set_aside::delete(&process.host, GroupId(7)).unwrap();
+        assert_eq!(judged(), [false, true]);
+    }
 
     #[test]
     fn state_is_spare_only_if_it_is_empty_or_own_and_covered() {

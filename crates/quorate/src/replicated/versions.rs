@@ -86,7 +86,29 @@ pub(super) fn highest_in(library: &[u8]) -> anyhow::Result<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replicated::{Records, sessions::Sessions};
+    use crate::{
+        replicated::{Records, loading, sessions::Sessions},
+        snapshot::set_aside,
+        test_cluster::{Blob, TestCluster},
+    };
+
+    #[test]
+    fn older_program_gets_no_state_that_a_trial_has_displaced() {
+        let mut cluster = TestCluster::new(1);
+        cluster.create(7);
+        let shard = cluster.replica(1, 7);
+        cluster.run(shard.submit(b"+new")).unwrap();
+        cluster.run(shard.backup("data/copy")).unwrap();
+        let mut file = set_aside::open(&shard.process().host, "data/copy".as_ref()).unwrap();
+        let restored = |file: &SnapshotFile| {
+            let mut machine = Blob::default();
+            loading::restore_state(&mut machine, GroupId(7), file, 1).map(|()| machine.0)
+        };
+        assert_eq!(restored(&file).unwrap(), b"new");
+        file.head.library = include_bytes!("../../testdata/library-state-8").to_vec().into();
+        let refusal = restored(&file).unwrap_err().to_string();
+        assert!(refusal.contains("raised to version 2"), "{refusal}");
+    }
 
     #[test]
     fn version_is_stored_only_once_it_is_raised_and_not_at_a_witness() {

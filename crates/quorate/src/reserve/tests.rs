@@ -235,3 +235,30 @@ fn snapshots_of_several_leaders_share_the_room() {
     cluster.until(|it| it.metric(3, "quorate_snapshots_installed_total") == 3);
     assert_eq!(cluster.member(3).process().host.snapshot_bytes_claimed(), 0);
 }
+
+/// The log's disk, with another one mounted at `other`.
+#[derive(Debug)]
+struct TwoDisks {
+    log: MemoryVfs,
+    other_free_bytes: u64,
+}
+
+impl Vfs for TwoDisks {
+    quorate_vfs::forward_vfs!(
+        self => self.log; open, create_dir_all, list, rename, remove, sync_dir, random, lock
+    );
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        if path == "other" { Some(self.other_free_bytes) } else { self.log.free_bytes(path) }
+    }
+}
+
+#[test]
+fn full_disk_of_the_log_refuses_no_file_on_another_disk() {
+    let log = MemoryVfs::new();
+    log.set_faults(Faults { capacity_bytes: Some(0), ..Faults::default() });
+    let disks = TwoDisks { log, other_free_bytes: RESERVE_BYTES + 10 };
+    let reserve = Reserve::new(&(Arc::new(disks) as _), Path::new("data"), SEGMENT_BYTES);
+    let [here, there] = ["data/file", "other/file"].map(|it| reserve.limit(Path::new(it), None));
+    assert!(!fits(&here, 1) && fits(&there, 10) && !fits(&there, 11));
+}

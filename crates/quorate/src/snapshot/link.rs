@@ -64,3 +64,26 @@ pub(crate) fn remove_durably(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
         Ok(()) | Err(_) => sync_parent(vfs, path),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_vfs::write_durably;
+
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn copy_in_place_of_a_link_leaves_the_reserve() {
+        const BYTES: usize = 1 << 20;
+        let mut cluster = TestCluster::new(1);
+        let host = Arc::clone(&cluster.member(1).process().host);
+        let [from, to] = ["data/from", "data/to"].map(Path::new);
+        write_durably(&*host.vfs, from, &vec![1; BYTES]).unwrap();
+        cluster.leave(1, Some(10 << 20));
+        let needed = BYTES as u64 + host.bytes_kept_free();
+        for (free, fits) in [(needed - 1, false), (needed, true)] {
+            cluster.leave(1, Some(free));
+            assert_eq!(link(&host, from, to).is_ok(), fits);
+        }
+    }
+}

@@ -75,3 +75,17 @@ impl Read for UntilClosed<'_> {
         if self.is_closed.load(Relaxed) { Ok(0) } else { self.from.read(to) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn input_ends_once_the_store_is_closed() {
+        let is_closed = AtomicBool::new(false);
+        let mut from = UntilClosed { from: &mut io::repeat(1), is_closed: &is_closed };
+        assert_eq!(from.read(&mut [0; 2]).unwrap(), 2);
+        is_closed.store(true, Relaxed);
+        assert_eq!(from.read(&mut [0; 2]).unwrap(), 0);
+    }
+}
