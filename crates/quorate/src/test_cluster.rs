@@ -107,6 +107,7 @@ impl Running {
 /// Founders with the numbers from 1 on.
 pub(crate) struct TestCluster {
     founders: u64,
+    configure: Box<dyn Fn(u64, Config) -> Config>,
     disks: BTreeMap<u64, MemoryVfs>,
     running: BTreeMap<u64, Running>,
     steps: u64,
@@ -115,8 +116,14 @@ pub(crate) struct TestCluster {
 impl TestCluster {
     /// Starts the founders, and has member 1 lead.
     pub(crate) fn new(founders: u64) -> Self {
+        Self::with(founders, |_, config| config)
+    }
+
+    /// The same, where `configure` changes each member's settings at each start.
+    pub(crate) fn with(founders: u64, configure: impl Fn(u64, Config) -> Config + 'static) -> Self {
+        let configure = Box::new(configure);
         let disks = (1..=founders).map(|id| (id, MemoryVfs::with_seed(id))).collect();
-        let mut this = Self { founders, disks, running: BTreeMap::new(), steps: 0 };
+        let mut this = Self { founders, configure, disks, running: BTreeMap::new(), steps: 0 };
         (1..=founders).for_each(|id| this.start(id));
         let first = this.member(1);
         while this.run(first.try_transfer_leader(1)).is_err() {
@@ -134,6 +141,7 @@ impl TestCluster {
             .wal_segment_bytes(SEGMENT_BYTES)
             .keep_set_aside(Duration::from_mins(1))
             .byte_groups(|_| Ok(Blob::default()));
+        let config = (self.configure)(id, config);
         let backlog = Arc::<Backlog>::default();
         let now = Arc::<AtomicU64>::default();
         let mut random = SplitMix64::mixed(self.steps << 8 | id);

@@ -40,7 +40,7 @@ impl<M: StateMachine> Member<M> {
         request: RequestId,
         command: impl AsRef<[u8]>,
     ) -> Result<M::Answer, Error> {
-        self.submit_once(request, command).await
+        self.submit_once(request, command, None).await
     }
 
     /// Reads this member's state as it is now. It may lack acknowledged commands, by as much as

@@ -12,10 +12,11 @@ pub trait Codec<T> {
     /// Decodes the value that `encode` was given.
     fn decode(bytes: &[u8]) -> Result<T, BoxError>;
 
-    /// As `encode`, and whether members of release 0.1.4 would end at these bytes.
+    /// As `encode`, whether members of release 0.1.4 would end at these bytes, and whether they
+    /// have been decoded.
     #[doc(hidden)]
-    fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool), BoxError> {
-        Ok((Self::encode(value)?, false))
+    fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool, bool), BoxError> {
+        Ok((Self::encode(value)?, false, false))
     }
 }
 
@@ -39,14 +40,16 @@ pub(crate) struct Encoded {
     pub(crate) bytes: Vec<u8>,
     /// Whether members of release 0.1.4 would end at it.
     pub(crate) has_extension: bool,
+    /// The version that it needs, if the bytes are known to decode.
+    pub(crate) version: Option<u32>,
 }
 
 pub(crate) fn encode_command<C: Codec<T>, T>(command: &T) -> Result<Encoded, Error> {
-    let (bytes, has_extension) = C::encode_for_log(command).map_err(|error| {
+    let (bytes, has_extension, is_decoded) = C::encode_for_log(command).map_err(|error| {
         tracing::debug!(%error, "a command is refused");
         Error::Invalid("the command cannot be serialized")
     })?;
-    Ok(Encoded { bytes, has_extension })
+    Ok(Encoded { bytes, has_extension, version: is_decoded.then_some(0) })
 }
 
 /// Decodes a committed command.

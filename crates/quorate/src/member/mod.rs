@@ -117,8 +117,8 @@ impl<M: StateMachine> Member<M> {
             }
         }
         match request {
-            Some(request) => self.submit_once(request, command.bytes).await,
-            None => self.submit(command.bytes).await,
+            Some(request) => self.submit_once(request, command.bytes, command.version).await,
+            None => self.submit_with(command.bytes, command.version).await,
         }
     }
 
@@ -130,8 +130,17 @@ impl<M: StateMachine> Member<M> {
 
     /// Proposes a command outside of any session.
     pub(crate) async fn submit(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
+        self.submit_with(command, None).await
+    }
+
+    /// The same, with the `version` of a command that has been decoded already.
+    async fn submit_with(
+        &self,
+        command: impl AsRef<[u8]>,
+        version: Option<u32>,
+    ) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
-        let version = Self::check(command.as_ref())?;
+        let version = Self::check(command.as_ref(), version)?;
         if version > self.version() {
             Box::pin(self.require_version(version, None)).await?;
         }
@@ -159,11 +168,11 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Keeps a command out of the log if it would stop every member. Returns its version.
-    fn check(command: &[u8]) -> Result<u32, Error> {
+    fn check(command: &[u8], version: Option<u32>) -> Result<u32, Error> {
         if command.len() > COMMAND_BYTES_MAX {
             return Err(Error::TooLarge);
         }
-        M::checked_version(command).map_err(|error| {
+        version.map_or_else(|| M::checked_version(command), Ok).map_err(|error| {
             tracing::debug!(%error, "a command is refused");
             Error::Invalid("the state machine cannot decode this command")
         })

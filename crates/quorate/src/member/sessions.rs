@@ -88,9 +88,10 @@ impl<M: StateMachine> Member<M> {
         &self,
         request: RequestId,
         command: impl AsRef<[u8]>,
+        version: Option<u32>,
     ) -> Result<M::Answer, Error> {
         let SharedState { group, pending_once, .. } = &*self.0.state;
-        let version = Self::check(command.as_ref())?;
+        let version = Self::check(command.as_ref(), version)?;
         if version > self.version() {
             Box::pin(self.require_version(version, Some(request))).await?;
         }

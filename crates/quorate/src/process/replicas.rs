@@ -20,6 +20,7 @@ use crate::{
     command::Command,
     fatal::catch,
     replicated::{Change, Records},
+    snapshot::Unsaved,
     startup,
     threads::as_own,
 };
@@ -254,6 +255,9 @@ impl Process {
         let shared = Surroundings { host, news: &self.news, reader, fence, reserve };
         let (group, _) =
             Group::new(shared, id, incarnation, first, host.make_bare_state(id)?, number)?;
+        if group.store.newest_file().is_none() && !host.identity.me.is_witness() {
+            group.store.note_unsaved(Unsaved::Awaited)?;
+        }
         let behind = Arc::clone(host);
         let added = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {

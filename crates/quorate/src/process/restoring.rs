@@ -324,9 +324,15 @@ impl Process {
         let Some(index) = self.check_spare(id, &mut *machine, cover)? else {
             return machine.try_file(id, file);
         };
-        let own = group.as_ref().and_then(|it| it.store.newest_file());
-        match copy.filter(|it| it.has_state && own.is_none_or(|own| !own.has_state)) {
-            Some(copy) => snapshot::link(&self.host, &copy.path, &displaced)?,
+        let own = group.as_ref().and_then(|it| it.store.later_file());
+        let kept = match copy.filter(|it| it.has_state) {
+            _ if own.is_some_and(|own| own.has_state) => None,
+            Some(copy) => Some(copy.path),
+            None if index > 0 => None,
+            None => Some(self.keep_unapplied(id, machine.freeze(id, 0, 0)?)?),
+        };
+        match kept {
+            Some(path) => snapshot::link(&self.host, &path, &displaced)?,
             // The replica's snapshot and log can make it again, or there is no replica.
             None => write_durably(&*self.host.vfs, &displaced, &[])?,
         }

@@ -233,7 +233,7 @@ impl Process {
         // That state is not this replica's, and its predecessor's copy has it.
         let is_leftover = group.began_with_leftover.load(SeqCst) && last.index.0 == 0;
         let is_export = is_last
-            && group.is_on_disk.get() != Some(&false)
+            && (group.is_on_disk.get() != Some(&false) || copy.follows_unsaved())
             && (group.is_open() || !has_state)
             && !is_leftover;
         // An expiry that has begun must not take the new file.
@@ -278,8 +278,9 @@ impl Process {
     /// the program has not given up.
     fn misses_state(&self, group: &Group, copy: &StoredCopy) -> bool {
         let settings = &self.config.groups;
+        let ends_in_memory = copy.follows_unsaved() && group.is_on_disk.get() != Some(&true);
         (!group.is_open() || copy.lacks_state())
-            && settings.on_deleted.is_some()
+            && (settings.on_deleted.is_some() || ends_in_memory)
             && !settings.keeps_set_aside.is_zero()
     }
 
@@ -327,7 +328,11 @@ impl Process {
             Err(_) if !copy.lacks_state() => return copy.write(group, None, path, 0),
             Err(error) => return Err(error.context(NO_STATE)),
         };
-        let Some((index @ 1.., owner)) = machine.position(Provenance::owner(self, id)) else {
+        let position = machine.position(Provenance::owner(self, id));
+        // A state that has applied nothing may hold imported data.
+        let is_first = group.store.newest_file().is_none() && copy.head().applied.index.0 == 0;
+        let Some((index, owner)) = position.filter(|(index, _)| *index > 0 || is_first) else {
+            anyhow::ensure!(!copy.follows_unsaved(), "no file holds the state that it began with");
             return copy.write(group, None, path, 0);
         };
         let head = copy.head();
@@ -338,7 +343,7 @@ impl Process {
                 (machine.freeze(id, index, copy.version()?)?, index.max(head.applied.index.0));
             copy.write(group, Some(state), path, 0)
         });
-        if exported.is_ok() || copy.lacks_state() {
+        if exported.is_ok() || copy.lacks_state() || group.store.unsaved().is_some() {
             return exported.context(NO_STATE);
         }
         self.check_spare(id, &mut *machine, |owner| self.cover(group, owner, last.index.0))?;
@@ -347,7 +352,7 @@ impl Process {
 
     /// What remains of the state of `group`, if its copy can be restored up to `last`.
     pub(super) fn cover(&self, group: &Group, owner: u64, last: u64) -> Cover {
-        let is_replaced = group.store.newest_file().is_some_and(|it| it.replaces_state());
+        let is_replaced = group.store.later_file().is_some_and(|it| it.replaces_state());
         if is_replaced || self.has_leftover(group, owner) {
             Cover::Leftover
         } else {

@@ -3,17 +3,17 @@
 //! Such a state can outlive its log: it may be on another disk, and be the last copy of its group.
 //! So every step that would destroy one names what it relies on, and [`check_spare`] judges that.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::{path::PathBuf, sync::atomic::Ordering::SeqCst};
 
 use quorate_raft::GroupId;
 use quorate_vfs::write_durably;
 
 use super::{Group, Process, factory::Unopened};
 use crate::{
-    FatalKind,
+    FatalKind, FrozenState,
     fatal::catch,
     replicated::{Provenance, library_state, loading},
-    snapshot::{self, SnapshotFile, set_aside},
+    snapshot::{self, Head, SnapshotFile, set_aside},
 };
 
 /// What would remain of a state.
@@ -28,7 +28,8 @@ pub(super) enum Cover {
 }
 
 /// Checks that a state at `index` may be destroyed. `is_own` says that this directory's log has
-/// made it: the indexes of another log prove nothing.
+/// made it: the indexes of another log prove nothing. A state at index 0 may hold imported data, so
+/// its replica saves it, or else [`Process::keep_unapplied`].
 fn check_spare(group: GroupId, index: u64, is_own: bool, cover: Cover) -> anyhow::Result<()> {
     let why = match cover {
         _ if index == 0 => return Ok(()),
@@ -57,6 +58,21 @@ impl Process {
         };
         check_spare(id, index, Provenance::is_own(self, id, owner), cover(owner))?;
         Ok(Some(index))
+    }
+
+    /// Sets aside a state on disk that has applied nothing, before it is overwritten.
+    pub(crate) fn keep_unapplied(
+        &self,
+        id: GroupId,
+        state: FrozenState,
+    ) -> anyhow::Result<PathBuf> {
+        // An expiry that has begun must not take the new file.
+        drop(self.deleting.lock());
+        self.set_aside.lock().insert(id, self.host.clock.now());
+        let path = set_aside::numbered_path(&self.host, id)?;
+        let head = Head { library: library_state::initial().into(), ..Head::default() };
+        self.first.store.back_up_as(id, &path, head, Some(state))?;
+        Ok(path)
     }
 
     /// Has the program delete the state of a replica that has ended. A state that the factory
@@ -110,7 +126,7 @@ impl Process {
         let is_own = Provenance::is_own(self, id, owner);
         // The first snapshot of such a timeline comes before any entry, and replaces the state.
         let is_restored = || self.records_or_seed().lineage(id.0).timeline > 0;
-        let Some(file) = group.store.newest_file().filter(|it| it.replaces_state()) else {
+        let Some(file) = group.store.later_file().filter(|it| it.replaces_state()) else {
             if index == 0 || !self.has_leftover(group, owner) || !is_restored() {
                 return provenance.check_start(index, owner);
             }
@@ -137,7 +153,7 @@ impl Process {
 
     /// Removes the mark of [`Self::check_opening`], once no start can repeat the restore.
     pub(crate) fn end_opening(&self, group: &Group) {
-        if group.store.newest_file().is_none_or(|it| !it.replaces_state()) {
+        if group.store.later_file().is_none_or(|it| !it.replaces_state()) {
             // There usually is none, and the next opening removes one that stays.
             let _ =
                 self.host.vfs.remove(&snapshot::restoring_path(&self.host, group.replica.group));
@@ -154,7 +170,7 @@ impl Group {
     /// be open.
     pub(super) fn is_unfilled(&self) -> bool {
         self.incarnation > 0
-            && self.store.newest_file().is_none()
+            && self.store.later_file().is_none()
             && self.log_end.load(SeqCst).max(self.reached.load(SeqCst)) == 0
     }
 }

@@ -52,7 +52,11 @@ impl<M: Machine> Replica<M> {
     /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
     /// proposed again.
     pub fn propose(&self, command: &M::Command) -> Proposal<M> {
-        Proposal::new(self.clone(), encode_command::<M::Codec, _>(command))
+        let encoded = encode_command::<M::Codec, _>(command).map(|mut encoded| {
+            encoded.version = encoded.version.map(|_| M::version_of(command));
+            encoded
+        });
+        Proposal::new(self.clone(), encoded)
     }
 
     /// Calls `look` once the state includes every command acknowledged before this call. That costs

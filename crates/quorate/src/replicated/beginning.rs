@@ -4,7 +4,7 @@
 use std::{
     hash::Hasher,
     io::{self, Write},
-    sync::atomic::Ordering::SeqCst,
+    sync::{Arc, atomic::Ordering::SeqCst},
 };
 
 use anyhow::Context;
@@ -12,13 +12,16 @@ use siphasher::sip::SipHasher13;
 
 use super::Replicated;
 use crate::{
-    StateMachine,
+    FatalKind, StateMachine,
     codec::{Decoder, Encoder},
     fatal::catch,
     machine::ContentHashes,
-    process::Beginning,
-    snapshot::{Head, Pace, SnapshotFile, write_frozen},
+    process::{Beginning, Process},
+    snapshot::{Head, Pace, SnapshotFile, Unsaved, write_frozen},
 };
+
+#[cfg(all(test, feature = "serde"))]
+mod tests;
 
 /// Two streams of the same data may differ by so many bytes, as by the digits of a time.
 const STREAM_SLACK_BYTES: u64 = 16;
@@ -80,34 +83,69 @@ fn hash(write: impl FnOnce(&mut Encoder) -> &mut Encoder) -> u64 {
 
 impl<M: StateMachine> Replicated<M> {
     /// Restores the newest snapshot, and tells the group what the state begins with.
-    pub(super) fn begin(&mut self) -> anyhow::Result<()> {
+    pub(super) fn begin(&mut self, process: &Process) -> anyhow::Result<()> {
         let newest = self.state.group.store.newest_file();
-        let is_initial = |file: &&SnapshotFile| file.has_state && file.head.applied.index.0 == 0;
-        let recorded = newest.as_deref().filter(is_initial).filter(|_| !self.is_on_disk);
-        if let Some(file) = newest.as_deref().filter(|_| recorded.is_none()) {
+        if let Some(file) = newest.as_deref().filter(|it| !it.is_initial()) {
             self.become_file(file)?;
         }
+        let group = Arc::clone(&self.state.group);
         let index = self.applied.index.0.max(self.state.position.lock().on_disk);
-        if index > 0 || self.state.group.replica.host.identity.me.is_witness() {
-            self.state.group.begin_with(Beginning::Later(index));
+        if index > 0 || group.replica.host.identity.me.is_witness() {
+            group.begin_with(Beginning::Later(index));
             return Ok(());
         }
         let mut own = self.fingerprint();
-        if self.state.group.log_end.load(SeqCst) == 0 {
-            self.record(own)?;
-        } else if let Some(file) =
-            recorded.filter(|it| own.is_none_or(|own| own.whole != it.head.given))
-        {
-            self.become_file(file).with_context(|| {
-                format!(
-                    "restore the state that the member began with. If the program passes that \
-                     state itself, remove {}",
-                    file.path.display()
-                )
-            })?;
-            own = self.fingerprint();
+        let is_new = group.log_end.load(SeqCst).max(group.reached.load(SeqCst)) == 0;
+        match (newest.filter(|it| it.is_initial()), group.store.unsaved()) {
+            (Some(file), _) if own.is_some_and(|own| own.whole == file.head.given) => {}
+            (Some(file), _) if !is_new => {
+                self.return_to(process, &file)?;
+                own = self.fingerprint();
+            }
+            (None, Some(Unsaved::Began(first))) if !is_new => self.check_unsaved(first, own)?,
+            (None, None) if !is_new => {}
+            _ => self.record(own)?,
         }
-        self.state.group.begin_with(Beginning::Initial(own));
+        group.begin_with(Beginning::Initial(own));
+        Ok(())
+    }
+
+    /// Replaces the state that the program has passed with the initial one in `file`.
+    fn return_to(&self, process: &Process, file: &SnapshotFile) -> anyhow::Result<()> {
+        let restore = || {
+            if self.is_on_disk {
+                process.keep_unapplied(self.state.group.replica.group, self.state.freeze()?.1)?;
+            }
+            let _watched = self.state.group.watchdog.watch();
+            self.state.restore(file)
+        };
+        restore().with_context(|| {
+            format!(
+                "restore the state that the member began with. If the program passes that state \
+                 itself, remove {}",
+                file.path.display()
+            )
+        })
+    }
+
+    /// Checks that the program has passed the `first` state again, since no file holds it.
+    fn check_unsaved(
+        &self,
+        first: Option<Fingerprint>,
+        own: Option<Fingerprint>,
+    ) -> anyhow::Result<()> {
+        let group = &self.state.group;
+        let Some((first, own)) = first.zip(own) else { return Ok(()) };
+        anyhow::ensure!(
+            !own.has_other_data_than(first),
+            FatalKind::Mismatch.error(format!(
+                "group {} began with other data than its state machine has now, and no snapshot \
+                 holds that data. Pass it again or, to go on without it, remove {}",
+                group.replica.group.0,
+                group.store.unsaved_path().display()
+            ))
+        );
+        group.snapshot_wanted.fetch_max(1, SeqCst);
         Ok(())
     }
 
@@ -132,11 +170,19 @@ impl<M: StateMachine> Replicated<M> {
         })
     }
 
-    /// Saves a state in memory, so that neither a later start nor a copy of the log lacks it.
+    /// Saves the state, so that neither a later start nor a copy of the log lacks it. If that
+    /// fails, it records the lack.
     fn record(&self, own: Option<Fingerprint>) -> anyhow::Result<()> {
-        let group = &self.state.group;
-        let Some(own) = own.filter(|_| !self.is_on_disk) else { return Ok(()) };
-        let (head, state) = self.state.freeze()?;
-        self.bear(group.store.save(Head { given: own.whole, ..head }, Some(state), Pace::Full))
+        let store = &self.state.group.store;
+        // Nothing was applied to the state that an earlier run began with.
+        store.forget_initial()?;
+        if let Some(own) = own {
+            let (head, state) = self.state.freeze()?;
+            self.bear(store.save(Head { given: own.whole, ..head }, Some(state), Pace::Full))?;
+        }
+        if store.newest_file().is_none() {
+            store.note_unsaved(Unsaved::Began(own))?;
+        }
+        Ok(())
     }
 }

@@ -162,6 +162,11 @@ pub(crate) fn tail_start(bytes: &[u8]) -> Option<u64> {
     split_tail(bytes).ok()?.0.map(|tail| tail.state_index)
 }
 
+/// The encoded state of a group without entries.
+pub(crate) fn initial() -> Vec<u8> {
+    encode(&Records::default(), &Sessions::default())
+}
+
 /// The records in an encoded state.
 pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
     Ok(decode(split_tail(bytes)?.1)?.0)

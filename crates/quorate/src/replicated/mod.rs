@@ -162,7 +162,7 @@ impl<M: StateMachine> Replicated<M> {
             counters: Arc::clone(&process.counters),
             not_sync: PhantomData,
         };
-        this.begin()?;
+        this.begin(process)?;
         if this.is_on_disk && store.newest_file().is_some() {
             process.end_opening(&this.state.group);
         }
@@ -203,7 +203,8 @@ impl<M: StateMachine> Replicated<M> {
         let error = format!("{error:#}");
         tracing::error!(group = group.replica.group.0, error, "the log cannot be cut");
         self.counters.failed_snapshots.fetch_add(1, Relaxed);
-        group.failed_snapshots.note(self.captured, cause, group.reserve.measure());
+        // The first regular snapshot makes up for that of an initial state.
+        group.failed_snapshots.note(self.captured.max(1), cause, group.reserve.measure());
         group.announce();
         Ok(())
     }
@@ -381,18 +382,11 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             Err(TryRecvError::Disconnected) => bail!("the job that writes a snapshot did not end"),
         }
         self.answers.is_news |= self.writing.take().is_some();
-        // The loop cuts the log at a checkpoint's end, so it lasts until a snapshot succeeds.
-        let is_saved = self.state.group.store.applied().index.0 >= self.captured;
-        if !is_saved && let Some(write) = self.begin_checkpoint()? {
-            let replica = Arc::clone(&self.state.group.replica);
-            let job = move || {
-                write();
-                replica.wake_machine();
-            };
-            let jobs = &self.state.group.replica.host.jobs;
-            jobs.run("flush", Box::new(job)).context("start a thread")?;
-        }
-        Ok(is_saved)
+        Ok(true)
+    }
+
+    fn durable_max(&self) -> Option<Index> {
+        Some(self.state.group.store.applied().index)
     }
 
     /// The loop asks at the end of a checkpoint, and has the log cut to it.

@@ -22,7 +22,7 @@ use crate::{
     command::Command,
     machine::{TooDeep, Unreadable},
     process::Group,
-    snapshot::{Head, SnapshotFile},
+    snapshot::{Head, SnapshotFile, Unsaved},
 };
 
 /// The most bytes of entries behind the state.
@@ -70,6 +70,8 @@ pub(crate) struct StoredCopy {
     head: Head,
     /// The snapshot at that position.
     file: Option<Arc<SnapshotFile>>,
+    /// Whether the commands follow an initial state that no file holds.
+    follows_unsaved: bool,
     entries: Vec<quorate_node::Entry>,
 }
 
@@ -79,12 +81,18 @@ impl StoredCopy {
     pub(crate) fn of(group: &Group, base: EntryId, last: Index) -> anyhow::Result<Self> {
         loop {
             let newest = group.store.applied();
+            // Before the file, whose arrival ends the record.
+            let is_unsaved = matches!(group.store.unsaved(), Some(Unsaved::Began(_)));
             let file = group.store.newest_file().filter(|_| group.store.check().is_ok());
+            let follows_unsaved = is_unsaved && file.is_none();
             let head = file.as_ref().map_or_else(
                 || Head { applied: base, given: base.index.0, ..Head::default() },
-                |file| Head { installed: None, ..file.head.clone() },
+                |file| {
+                    let given = if file.is_initial() { 0 } else { file.head.given };
+                    Head { given, installed: None, ..file.head.clone() }
+                },
             );
-            let copy = Self::read(group, head, file, last);
+            let copy = Self::read(group, head, file, last).map(|it| Self { follows_unsaved, ..it });
             // A later snapshot may have cut the log meanwhile.
             if copy.is_ok() || group.store.applied() == newest {
                 return copy;
@@ -101,7 +109,7 @@ impl StoredCopy {
         let range = EntryRange { first: head.applied.index.next(), last };
         let entries = (group.reader.read(group.replica.group, range, BACKUP_TAIL_BYTES_MAX))
             .context("the entries that follow the state cannot be saved")?;
-        Ok(Self { head, file, entries })
+        Ok(Self { head, file, follows_unsaved: false, entries })
     }
 
     /// The position that the commands follow.
@@ -112,7 +120,11 @@ impl StoredCopy {
     /// Whether the state at that position is on the state machine's own disk, or is lost.
     pub(crate) fn lacks_state(&self) -> bool {
         let has_state = self.file.as_ref().is_some_and(|file| file.replaces_state());
-        !has_state && self.head.applied.index.0 > 0
+        self.follows_unsaved || (!has_state && self.head.applied.index.0 > 0)
+    }
+
+    pub(crate) fn follows_unsaved(&self) -> bool {
+        self.follows_unsaved
     }
 
     /// The group's version after the last command.
@@ -168,6 +180,8 @@ impl StoredCopy {
             tail.state_index = index;
             Some(state)
         } else {
+            // Index 0 would say that the commands make the whole state.
+            tail.state_index = tail.state_index.max(self.follows_unsaved.into());
             self.file.clone().filter(|file| file.has_state).map(|file| {
                 FrozenState::new(move |to| {
                     Ok(file.read_state(|from| Ok(io::copy(from, to).map(drop)?))?)

@@ -203,6 +203,11 @@ impl SnapshotFile {
         Ok(Self { head, has_state, state_bytes, file, path, is_damaged })
     }
 
+    /// Whether it holds the state that its replica began with, before any entry.
+    pub(crate) fn is_initial(&self) -> bool {
+        self.has_state && self.head.applied.index.0 == 0
+    }
+
     /// Whether it makes a whole state: from the one in it, or from all commands.
     pub(crate) fn replaces_state(&self) -> bool {
         self.has_state || library_state::tail_start(&self.head.library) == Some(0)

@@ -11,6 +11,7 @@ mod incoming;
 mod link;
 mod read_back;
 pub(crate) mod set_aside;
+mod unsaved;
 
 use std::{
     collections::BTreeSet,
@@ -45,6 +46,7 @@ pub(crate) use self::{
     failure::{FailedSnapshots, SnapshotFailure},
     file::{Head, SnapshotFile, Stamp},
     link::{link, remove_durably},
+    unsaved::Unsaved,
 };
 use crate::{FrozenState, reserve::Reserve};
 
@@ -141,6 +143,8 @@ pub(crate) struct SnapshotStore {
     newest: ArcSwapOption<SnapshotFile>,
     /// Why the group has no snapshot that its log can follow. It then only votes.
     loss: OnceLock<(u64, String)>,
+    /// What is known of the initial state, until there is a snapshot.
+    unsaved: Mutex<Option<Unsaved>>,
     /// Held while the newest file is replaced. It has that file, if the group is a further one.
     replacing: Mutex<Option<ByName>>,
     /// Read-locked by every writer, so that `close` can wait for them.
@@ -192,6 +196,7 @@ impl SnapshotStore {
         };
         let by_name = newest.as_mut().and_then(|file| release(&host.vfs, group, file));
         Ok(Self {
+            unsaved: Mutex::new(Unsaved::read(&*host.vfs, &path)?),
             vfs: Arc::clone(&host.vfs),
             reserve: Arc::clone(reserve),
             group,
@@ -209,6 +214,11 @@ impl SnapshotStore {
 
     pub(crate) fn newest_file(&self) -> Option<Arc<SnapshotFile>> {
         self.newest.load_full()
+    }
+
+    /// The newest snapshot, unless that is of the initial state.
+    pub(crate) fn later_file(&self) -> Option<Arc<SnapshotFile>> {
+        self.newest_file().filter(|it| !it.is_initial())
     }
 
     /// The last entry in the newest snapshot.
@@ -279,7 +289,18 @@ impl SnapshotStore {
         head: Head,
         state: Option<FrozenState>,
     ) -> anyhow::Result<()> {
-        let head = Head { backup_of: Some(self.group), ..head };
+        self.back_up_as(self.group, path, head, state)
+    }
+
+    /// The same for a state of any `group`.
+    pub(crate) fn back_up_as(
+        &self,
+        group: GroupId,
+        path: &Path,
+        head: Head,
+        state: Option<FrozenState>,
+    ) -> anyhow::Result<()> {
+        let head = Head { backup_of: Some(group), ..head };
         let (mut file, name) = self.write_file(|| self.extra_draft(path), head, state)?;
         name.rename(&mut file, path)
     }
@@ -300,6 +321,7 @@ impl SnapshotStore {
         self.close();
         let is_spare = is_copied && self.loss.get().is_none() && !self.is_damaged();
         self.newest.store(None);
+        self.forget_unsaved();
         if is_spare {
             return remove_durably(&*self.vfs, &self.path);
         }
@@ -331,6 +353,7 @@ impl SnapshotStore {
         *replacing = release(&self.vfs, self.group, &mut file);
         let old = self.newest.swap(Some(Arc::new(file)));
         drop(replacing);
+        self.forget_unsaved();
         if let Some(old) = old.and_then(Arc::into_inner)
             && pace == Pace::Background
             && self.is_paced

@@ -31,7 +31,10 @@ impl SnapshotStore {
             return draft()?.fill(self.group, head, |to| write_frozen(state, to));
         };
         let replica = self.replica.get().and_then(Weak::upgrade);
-        let is_upgraded = replica.is_some_and(|it| it.host.command_version() >= DEPLOYS_VERSION);
+        // A peer that was never met is no reason for the old form, which no other version of the
+        // program could read. Earlier releases read names too.
+        let peers = replica.map(|it| it.host.admitted_peers()).unwrap_or_default();
+        let is_upgraded = peers.iter().all(|(_, it)| it.command_version >= DEPLOYS_VERSION);
         // No peer gets an initial state, and a later release of the program may have to read it.
         let is_upgraded = is_upgraded || head.applied.index.0 == 0;
         Form::first_readable(if is_upgraded { Form::CURRENT } else { Form::RELEASED }, |form| {
@@ -42,7 +45,8 @@ impl SnapshotStore {
             if is_upgraded && form == Form::Positional {
                 tracing::warn!(
                     group = self.group.0,
-                    "the state reads back only by the order of its fields, so do not reorder them"
+                    "the state reads back only by the order of its fields, so do not reorder them; \
+                     a release that adds one cannot be taken back"
                 );
             }
             Ok((file, name))

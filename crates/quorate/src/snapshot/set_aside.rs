@@ -106,7 +106,9 @@ pub(crate) fn put(host: &Host, group: GroupId, path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |source| host.vfs.sync_dir(source))
 }
 
-fn numbered_path(host: &Host, group: GroupId) -> io::Result<PathBuf> {
+/// The next free path `group-N.NUMBER`. It creates the folder.
+pub(crate) fn numbered_path(host: &Host, group: GroupId) -> io::Result<PathBuf> {
+    host.vfs.create_dir_all(&dir(host))?;
     let number = |path: &PathBuf| path.extension()?.to_str()?.parse::<u64>().ok();
     let short = short_path(host, group);
     let numbered = files(host, group)?.into_iter().filter(|it| it.with_extension("") == short);

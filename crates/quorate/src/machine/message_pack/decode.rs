@@ -27,6 +27,15 @@ pub(super) fn within<T: DeserializeOwned>(
     Input::new(from).decode(levels)
 }
 
+/// The same, and returns whether every struct that is written by position has all its fields.
+pub(super) fn fills_all_fields<T: DeserializeOwned>(
+    from: &mut dyn Read,
+    levels: usize,
+) -> Result<bool, BoxError> {
+    let input = Input::new(from);
+    input.decode::<T>(levels).map(|_| !input.lacks_field.get())
+}
+
 /// Decodes a state in any form, which must be all of `from`. Also returns the number of values
 /// that its type has no field for.
 pub(super) fn state_from_read<T: DeserializeOwned>(
@@ -49,6 +58,7 @@ struct Input<'r> {
     stream: RefCell<Lookahead<'r>>,
     is_readable: bool,
     ignored: Cell<u64>,
+    lacks_field: Cell<bool>,
 }
 
 struct Lookahead<'r> {
@@ -59,7 +69,7 @@ struct Lookahead<'r> {
 impl<'r> Input<'r> {
     fn new(from: &'r mut dyn Read) -> Self {
         let stream = RefCell::new(Lookahead { from, peeked: Vec::new() });
-        Self { stream, is_readable: false, ignored: Cell::new(0) }
+        Self { stream, is_readable: false, ignored: Cell::new(0), lacks_field: Cell::new(false) }
     }
 
     fn decode<T: DeserializeOwned>(&self, levels: usize) -> Result<T, BoxError> {
@@ -73,7 +83,11 @@ impl<'r> Input<'r> {
     }
 
     fn wrap<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
-        Adapter { inner, input: self }
+        Adapter { inner, input: self, is_struct: false }
+    }
+
+    fn wrap_fields<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
+        Adapter { inner, input: self, is_struct: true }
     }
 
     fn peek<E: de::Error>(&self, offset: usize) -> Result<u8, E> {
@@ -154,6 +168,8 @@ impl<'de, E: de::Error> Deserializer<'de> for Nil<E> {
 struct Adapter<'a, 'r, T> {
     inner: T,
     input: &'a Input<'r>,
+    /// Whether it visits or yields the fields of a struct.
+    is_struct: bool,
 }
 
 macro_rules! forward_leaves {
@@ -165,9 +181,9 @@ macro_rules! forward_leaves {
 }
 
 macro_rules! forward_compounds {
-    ($($method:ident($($name:ident: $type:ty),*))*) => {$(
+    ($wrap:ident: $($method:ident($($name:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* to: V) -> Result<V::Value, T::Error> {
-            self.inner.$method($($name,)* self.input.wrap(to))
+            self.inner.$method($($name,)* self.input.$wrap(to))
         }
     )*};
 }
@@ -184,10 +200,12 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
     }
 
     forward_compounds! {
-        deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        wrap: deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: Name) deserialize_tuple_struct(name: Name, len: usize)
-        deserialize_struct(name: Name, fields: Names) deserialize_enum(name: Name, variants: Names)
+        deserialize_enum(name: Name, variants: Names)
     }
+
+    forward_compounds! { wrap_fields: deserialize_struct(name: Name, fields: Names) }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
         match self.input.take_nil::<T::Error>()? {
@@ -251,7 +269,7 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, '_, T> {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
-        self.inner.visit_seq(self.input.wrap(access))
+        self.inner.visit_seq(Adapter { is_struct: self.is_struct, ..self.input.wrap(access) })
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
@@ -271,26 +289,42 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Adapter<'_, '_, T> {
     }
 }
 
-macro_rules! forward_items {
-    ($($method:ident -> $item:ty),*) => {
-        type Error = T::Error;
-
-        $(fn $method<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<$item, T::Error> {
-            self.inner.$method(self.input.wrap(seed))
-        })*
-
-        fn size_hint(&self) -> Option<usize> {
-            self.inner.size_hint()
-        }
-    };
-}
-
 impl<'de, T: de::SeqAccess<'de>> de::SeqAccess<'de> for Adapter<'_, '_, T> {
-    forward_items!(next_element_seed -> Option<S::Value>);
+    type Error = T::Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, T::Error> {
+        let element = self.inner.next_element_seed(self.input.wrap(seed))?;
+        if element.is_none() && self.is_struct {
+            self.input.lacks_field.set(true);
+        }
+        Ok(element)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.inner.size_hint()
+    }
 }
 
 impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, '_, T> {
-    forward_items!(next_key_seed -> Option<S::Value>, next_value_seed -> S::Value);
+    type Error = T::Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, T::Error> {
+        self.inner.next_key_seed(self.input.wrap(seed))
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, T::Error> {
+        self.inner.next_value_seed(self.input.wrap(seed))
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.inner.size_hint()
+    }
 }
 
 impl<'a, 'r, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'r, T> {
@@ -310,7 +344,8 @@ impl<'a, 'r, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'r
 impl<'de, T: de::VariantAccess<'de>> de::VariantAccess<'de> for Adapter<'_, '_, T> {
     type Error = T::Error;
 
-    forward_compounds! { tuple_variant(len: usize) struct_variant(fields: Names) }
+    forward_compounds! { wrap: tuple_variant(len: usize) }
+    forward_compounds! { wrap_fields: struct_variant(fields: Names) }
 
     fn unit_variant(self) -> Result<(), T::Error> {
         self.inner.unit_variant()

@@ -25,11 +25,12 @@ pub(crate) struct Encoded {
     pub(crate) depth: usize,
 }
 
-pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
-    let seen = Seen::default();
+/// Encodes by position, unless `is_named` or a field is skipped.
+pub(crate) fn to_vec(value: &impl Serialize, is_named: bool) -> Result<Encoded, BoxError> {
+    let seen = Seen { needs_names: is_named.into(), ..Seen::default() };
     let mut bytes = Vec::new();
     pass(&mut bytes, value, &seen)?;
-    if seen.needs_names.get() {
+    if seen.needs_names.get() && !is_named {
         bytes.clear();
         pass(&mut bytes, value, &seen)?;
     }

@@ -6,7 +6,8 @@
 //! - `Some(x)` is written as `x`, so `Some(())` and `Some(None)` would become `None`. A nil inside
 //!   of `Some`s is written as an extension that counts them.
 //! - The fields of commands and answers are written by position, so a field after a skipped one
-//!   would take its place. A value that skips a field is written with the names of its fields.
+//!   would take its place. A value that skips a field is written with the names of its fields, and
+//!   so is a command whose positions do not read back into all of its fields.
 //!
 //! A state relies on no such rule: it is read back, and compared with the original.
 
@@ -17,6 +18,7 @@ mod state;
 
 use serde::{Serialize, de::DeserializeOwned};
 
+use self::encode::Encoded;
 pub(super) use self::{
     encode::{Survey, to_vec},
     state::{Cloned, restore},
@@ -52,16 +54,25 @@ pub struct MessagePack;
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
     fn encode(value: &T) -> Result<Vec<u8>, BoxError> {
-        Ok(to_vec(value)?.bytes)
+        Ok(to_vec(value, false)?.bytes)
     }
 
-    fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool), BoxError> {
-        let encoded = to_vec(value)?;
+    fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool, bool), BoxError> {
+        let read = |it: &Encoded| decode::fills_all_fields::<T>(&mut &*it.bytes, RELEASED_NESTING);
+        let encoded = to_vec(value, false)?;
+        let by_position = read(&encoded);
+        if matches!(by_position, Ok(true)) {
+            return Ok((encoded.bytes, encoded.has_extension, true));
+        }
+        let named = to_vec(value, true)?;
+        if read(&named).is_ok() {
+            return Ok((named.bytes, named.has_extension, true));
+        }
         // A member that cannot decode a command ends.
         if encoded.depth + 1 >= RELEASED_NESTING {
-            decode::within::<T>(&mut &*encoded.bytes, RELEASED_NESTING)?;
+            by_position?;
         }
-        Ok((encoded.bytes, encoded.has_extension))
+        Ok((encoded.bytes, encoded.has_extension, false))
     }
 
     fn decode(mut bytes: &[u8]) -> Result<T, BoxError> {
@@ -146,6 +157,40 @@ mod tests {
         assert_eq!(round_trip(&value), rmp_serde::to_vec(&value).unwrap());
     }
 
+    #[test]
+    fn command_gets_names_if_positions_do_not_fill_its_fields() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Limit {
+            #[serde(default, skip_serializing)]
+            cache: u8,
+            #[serde(default)]
+            limit: u8,
+        }
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        enum Change {
+            Nested(Vec<Limit>),
+            Inline {
+                #[serde(default, skip_serializing)]
+                cache: u8,
+                #[serde(default)]
+                limit: u8,
+            },
+            Renamed {
+                #[serde(alias = "old")]
+                new: Vec<u8>,
+            },
+        }
+        let nested = Change::Nested(vec![Limit { cache: 0, limit: 40 }]);
+        let inline = Change::Inline { cache: 0, limit: 40 };
+        for (command, is_named) in
+            [(nested, true), (inline, true), (Change::Renamed { new: vec![1] }, false)]
+        {
+            let (bytes, _, is_decoded) = MessagePack::encode_for_log(&command).unwrap();
+            assert!(is_decoded && rmp_serde::from_slice::<Change>(&bytes).unwrap() == command);
+            assert_eq!(bytes != rmp_serde::to_vec(&command).unwrap(), is_named);
+        }
+    }
+
     #[derive(Serialize, Deserialize)]
     enum Chain {
         End(Option<()>),
@@ -157,10 +202,12 @@ mod tests {
     fn deepest_value_that_is_written_is_read() {
         fn check<T: Serialize + DeserializeOwned>(leaf: T, wraps: usize, wrap: fn(T) -> T) {
             let deepest = (0..wraps).fold(leaf, |value, _| wrap(value));
-            let bytes = to_vec(&deepest).unwrap().bytes;
+            let bytes = to_vec(&deepest, false).unwrap().bytes;
             assert!(restore::<T>(&mut &*bytes).is_ok());
             assert!(restore::<serde::de::IgnoredAny>(&mut &*bytes).is_ok());
-            assert!(to_vec(&wrap(deepest)).is_err_and(|it| it.is::<crate::machine::TooDeep>()));
+            assert!(
+                to_vec(&wrap(deepest), false).is_err_and(|it| it.is::<crate::machine::TooDeep>())
+            );
         }
         let checks = || {
             let end = || Chain::End(Some(()));
@@ -225,7 +272,7 @@ mod tests {
 
     #[test]
     fn earlier_releases_refuse_the_extension() {
-        let encoded = to_vec(&Some(Value::Null)).unwrap();
+        let encoded = to_vec(&Some(Value::Null), false).unwrap();
         assert!(encoded.has_extension);
         assert!(rmp_serde::from_slice::<Option<Value>>(&encoded.bytes).is_err());
     }

@@ -50,10 +50,14 @@ async fn fails_with(member: &Node, group: u64, why: &str) {
 
 /// Writes the files `state` and `commands` of a group with the number 1, and returns its index.
 async fn write_backups(cluster: &Cluster) -> u64 {
-    let member = start(cluster.plain(1).snapshot_count(1_000).groups(|_| Ok(Stored::unsaved())));
-    let member = member.await;
+    let config = || cluster.plain(1).snapshot_count(1_000).groups(|_| Ok(Stored::unsaved()));
+    let member = start(config()).await;
     member.create_group(6, &[1]).await.unwrap();
     put(&member, 6, 1).await;
+    drop(member);
+    // The directory is then as release 0.5.0 leaves it.
+    fs::remove_file(cluster.path("1/snapshots/0000000000000001-6.unsaved")).unwrap();
+    let member = start(config()).await;
     member.replica::<Stored>(6).await.unwrap().backup(cluster.path("state")).await.unwrap();
     member.remove_group(6).await.unwrap();
     fs::copy(cluster.path("1/set-aside/group-6"), cluster.path("commands")).unwrap();

@@ -422,6 +422,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             self.checkpointing = None;
             // Entries that were applied while the job ran may not be durable, so the index is the
             // one at which the checkpoint began.
+            let index = self.machine.durable_max().map_or(index, |durable| durable.min(index));
             self.report_checkpoint(self.overtaken_by_bug(index));
             return Ok(true);
         }

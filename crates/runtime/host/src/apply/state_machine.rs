@@ -77,13 +77,18 @@ pub trait StateMachine: fmt::Debug + Send {
         Ok(None)
     }
 
-    /// Whether everything applied before [`begin_checkpoint`](Self::begin_checkpoint) is durable.
-    /// Never blocks.
+    /// Whether the job of [`begin_checkpoint`](Self::begin_checkpoint) has ended. Everything
+    /// applied before it is then durable, up to [`durable_max`](Self::durable_max). Never blocks.
     ///
     /// # Errors
     /// The disk failed.
     fn end_checkpoint(&mut self) -> anyhow::Result<bool> {
         Ok(true)
+    }
+
+    /// The last durable index, if the state machine outlives a checkpoint that fails.
+    fn durable_max(&self) -> Option<Index> {
+        None
     }
 
     /// How much log before a checkpoint is worth keeping for lagging members, in bytes of payload;
