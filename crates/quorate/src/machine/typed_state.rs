@@ -24,7 +24,9 @@ impl Form {
     /// The forms to try once all members have command version 7. A state that release 0.5.0 could
     /// hold never gets to the last one, so the way back to that release stays open.
     pub(crate) const CURRENT: &[Self] = &[Self::Named, Self::Positional, Self::Readable];
-    /// The forms to try until then. An older member's program may have other names for the fields.
+    /// The forms to try while the release of an initial member is unknown.
+    pub(crate) const UNMET: &[Self] = &[Self::Named, Self::Positional];
+    /// The forms to try while a member is older. Its program may have other names for the fields.
     pub(crate) const RELEASED: &[Self] = &[Self::Positional, Self::Named];
 
     /// Calls `attempt` with one form after another, for as long as the state is [`Unreadable`].

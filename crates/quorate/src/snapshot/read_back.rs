@@ -31,18 +31,22 @@ impl SnapshotStore {
             return draft()?.fill(self.group, head, |to| write_frozen(state, to));
         };
         let replica = self.replica.get().and_then(Weak::upgrade);
-        // A peer that was never met is no reason for the old form, which no other version of the
-        // program could read. Earlier releases read names too.
-        let peers = replica.map(|it| it.host.admitted_peers()).unwrap_or_default();
-        let is_upgraded = peers.iter().all(|(_, it)| it.command_version >= DEPLOYS_VERSION);
         // No peer gets an initial state, and a later release of the program may have to read it.
-        let is_upgraded = is_upgraded || head.applied.index.0 == 0;
-        Form::first_readable(if is_upgraded { Form::CURRENT } else { Form::RELEASED }, |form| {
+        let host = replica.as_ref().map(|it| &it.host).filter(|_| head.applied.index.0 > 0);
+        let forms = match host {
+            Some(host) if host.command_version() < DEPLOYS_VERSION => {
+                let peers = host.admitted_peers();
+                let has_older = peers.iter().any(|(_, it)| it.command_version < DEPLOYS_VERSION);
+                if has_older { Form::RELEASED } else { Form::UNMET }
+            }
+            _ => Form::CURRENT,
+        };
+        Form::first_readable(forms, |form| {
             let write =
                 |to: &mut dyn Write| catch(|| typed.write(form, to).map_err(|it| anyhow!(it)));
             let (file, name) = draft()?.fill(self.group, head.clone(), write)?;
             self.read_back(&file, typed, form)?;
-            if is_upgraded && form == Form::Positional {
+            if forms != Form::RELEASED && form == Form::Positional {
                 tracing::warn!(
                     group = self.group.0,
                     "the state reads back only by the order of its fields, so do not reorder them; \

@@ -129,8 +129,8 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     member.add_learner(2, cluster.address(2)).await.unwrap();
     cut(std::slice::from_ref(&member)).await;
     let stored = disks[0].lock().unwrap().clone();
-    // The one snapshot was hashed at the first start.
-    assert_eq!((&*stored.bytes, stored.applies, stored.snapshots), (&b"abcd"[..], 4, 1));
+    // The initial state was hashed and saved at the first start.
+    assert_eq!((&*stored.bytes, stored.applies, stored.snapshots), (&b"abcd"[..], 4, 2));
 
     let why = start(cluster.config(2), &disks[0]).unwrap_err().to_string();
     assert!(why.contains("has no log of it"), "{why}");

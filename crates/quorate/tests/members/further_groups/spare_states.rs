@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use quorate::{BackupInfo, Hosted, RestoreOptions};
+use quorate::{Hosted, RestoreOptions};
 
 use super::{incarnations::refuses, survivors::Stored, *};
 
@@ -54,14 +54,14 @@ async fn write_backups(cluster: &Cluster) -> u64 {
     let member = start(config()).await;
     member.create_group(6, &[1]).await.unwrap();
     put(&member, 6, 1).await;
+    let index = member.replica::<Stored>(6).await.unwrap().backup(cluster.path("state")).await;
     drop(member);
     // The directory is then as release 0.5.0 leaves it.
     fs::remove_file(cluster.path("1/snapshots/0000000000000001-6.unsaved")).unwrap();
     let member = start(config()).await;
-    member.replica::<Stored>(6).await.unwrap().backup(cluster.path("state")).await.unwrap();
     member.remove_group(6).await.unwrap();
     fs::copy(cluster.path("1/set-aside/group-6"), cluster.path("commands")).unwrap();
-    BackupInfo::read(cluster.path("commands")).unwrap().index
+    index.unwrap()
 }
 
 #[tokio::test]

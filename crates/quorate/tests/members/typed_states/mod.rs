@@ -206,20 +206,15 @@ struct LaterAccount {
 machine!(LaterAccount, |account, cents| account.cents += cents);
 
 #[tokio::test]
-async fn fields_get_names_once_all_members_are_upgraded_and_can_then_be_reordered() {
+async fn fields_have_names_although_a_founder_is_missing_and_can_be_reordered() {
     let cluster = Cluster::new(28714, 3);
     let start = |id| cluster.config(id).launch(Account::default()).unwrap();
     let mut members = vec![start(1), start(2)];
     members[0].propose(&100).await.unwrap();
     members[0].take_snapshot().await.unwrap();
-    assert!(written(&cluster).starts_with(&[0x92, 1, 100]));
+    assert!(written(&cluster).starts_with(b"\x82\xa8deposits"));
     members.push(start(3));
-    until(async || {
-        members[0].propose(&0).await.unwrap();
-        members[0].take_snapshot().await.unwrap();
-        written(&cluster).starts_with(b"\x82\xa8deposits")
-    })
-    .await;
+    members[2].read(|_| ()).await.unwrap();
     let deposits = members[0].read(|it| it.deposits).await.unwrap();
 
     // Every release hashes the fields by position, whichever form its snapshots have.

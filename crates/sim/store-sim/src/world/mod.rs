@@ -33,6 +33,8 @@ use crate::{
 
 /// The time limit of each phase after the faults.
 const PHASE_NS: u64 = 60_000 * MS;
+/// A leader keeps its log for so long after it last heard from the receiver of a snapshot.
+const HOLD_NS: u64 = 60_000 * MS;
 /// The interval between audits, which read all engines.
 const AUDIT_GAP_NS: u64 = 200 * MS;
 /// More rounds than this in one run mean that a store spins.
@@ -157,7 +159,7 @@ impl<'a> World<'a> {
     fn wait_until_quiet(&mut self) -> Result<(), Breach> {
         // Periodic checksums keep a small cluster awake.
         let falls_quiet = self.plan.config.checksum_interval.is_none();
-        self.wait_until(|world| {
+        self.wait_for(PHASE_NS + HOLD_NS, |world| {
             let waiting = || world.placement.unanswered();
             let awake = || falls_quiet.then(|| unquiet(&world.cluster)).flatten();
             world.unsettled().or_else(waiting).or_else(awake)
@@ -167,7 +169,15 @@ impl<'a> World<'a> {
 
     /// Runs until `obstacle` returns `None`.
     fn wait_until(&mut self, obstacle: impl Fn(&mut Self) -> Option<String>) -> Result<(), Breach> {
-        let deadline = self.cluster.now + PHASE_NS;
+        self.wait_for(PHASE_NS, obstacle)
+    }
+
+    fn wait_for(
+        &mut self,
+        limit_ns: u64,
+        obstacle: impl Fn(&mut Self) -> Option<String>,
+    ) -> Result<(), Breach> {
+        let deadline = self.cluster.now + limit_ns;
         while let Some(obstacle) = obstacle(self) {
             StoreCheck::Liveness.require(self.cluster.now < deadline, || obstacle)?;
             self.advance_to(self.cluster.now + 100 * MS)?;
