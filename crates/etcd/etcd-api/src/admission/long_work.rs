@@ -2,9 +2,9 @@
 //!
 //! A serving thread handles many clients. So long work runs a slice at a time on the thread that
 //! received it, and waits for a turn before each slice. Turns go round-robin to principals,
-//! however many connections and requests each has, and only a few run at a time, so that the threads
-//! poll their sockets in between and the log and the state machine get a processor. A client that
-//! leaves drops its request, and with it the work.
+//! however many connections and requests each has, and only a few run at a time, so that the
+//! threads poll their sockets in between and the log and the state machine get a processor. A
+//! client that leaves drops its request, and with it the work.
 //!
 //! A slice that needs the disk runs on a [reader](super::readers). It takes a turn too, but gives
 //! that up when it begins to wait.

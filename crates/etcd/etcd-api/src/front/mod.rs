@@ -370,8 +370,8 @@ impl Front {
         Ok(PermittedResponse { response: Reply::Txn(answer), permit })
     }
 
-    /// The claimant of a proposal. Other tenants wait for the permits of an expensive write, so such
-    /// a write does not queue behind its connection's backlog, but as a connection of its own.
+    /// The claimant of a proposal. Other tenants wait for the permits of an expensive write, so
+    /// such a write does not queue behind its connection's backlog, but as a connection of its own.
     fn proposer(&self, costly: &CostPermits) -> Claimant {
         if costly.heavy.is_empty() || !self.is_divided() {
             return self.client;

@@ -3,9 +3,9 @@
 //! Memory that the server holds for a client is [charged](Charge) to its connection's
 //! [`MemoryAccount`]: open calls, requests, unsent responses. A charge never waits and never fails.
 //! When the sum exceeds the budget, the largest connections are evicted until nine tenths are left,
-//! so a connection with less than an equal share is never evicted. In a divided cluster each evicted
-//! connection is the largest of the largest principal, and root is spared while it holds no more
-//! than half of the budget.
+//! so a connection with less than an equal share is never evicted. In a divided cluster each
+//! evicted connection is the largest of the largest principal, and root is spared while it holds no
+//! more than half of the budget.
 //!
 //! Each account moves the sum in steps of [`STEP_BYTES`], so a small call touches no shared state.
 //!

@@ -1,9 +1,9 @@
 //! The order in which waiting requests are served: by principal, then by connection, then by age.
 //!
-//! Principals take turns by cost. Each is due at a point on a virtual clock, which lies ahead of the
-//! last turn by the cost of its next request. So a principal with requests of a tenth of the cost
-//! gets ten turns for one, and with equal costs the order is round-robin. The connections of one
-//! principal always take turns round-robin.
+//! Principals take turns by cost. Each is due at a point on a virtual clock, which lies ahead of
+//! the last turn by the cost of its next request. So a principal with requests of a tenth of the
+//! cost gets ten turns for one, and with equal costs the order is round-robin. The connections of
+//! one principal always take turns round-robin.
 //!
 //! Source: Golestani, "A self-clocked fair queueing scheme for broadband applications", 1994.
 

@@ -2,8 +2,8 @@
 //!
 //! Waiting requests take [turns](super::turns), so a principal with one request waits for about one
 //! permit of each other principal, however many connections those have. No request overtakes one
-//! that waits for room in the whole capacity, so light requests cannot starve a heavy one. A request
-//! that waits only for its own [share](super::sharing) is passed over, and keeps its place.
+//! that waits for room in the whole capacity, so light requests cannot starve a heavy one. A
+//! request that waits only for its own [share](super::sharing) is passed over, and keeps its place.
 //!
 //! Dropping a request removes it from the queue; dropping a permit releases it. A permit's weight
 //! may grow after it is granted. A request of weight zero skips the queue unless the semaphore is
