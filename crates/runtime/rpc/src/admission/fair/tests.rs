@@ -380,3 +380,11 @@ fn random_requests_keep_the_bounds_and_all_end() {
         assert_eq!(state.places.total(), 0, "seed {seed}");
     }
 }
+
+#[test]
+fn root_takes_its_turn_for_permits_that_come_back_soon() {
+    let semaphore = FairSemaphore::capped(10, 10, 100, &division(true));
+    let _light = granted(&semaphore, 1, 1).unwrap();
+    let _heavy = semaphore.acquire(on(100), 10).unwrap();
+    assert!(granted(&semaphore, 900, 1).is_none());
+}
