@@ -153,8 +153,9 @@ async fn slow_tenant_holds_half_and_holds_up_no_kind_of_large_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn tenant_keeps_only_one_answer_beyond_the_limit_and_its_neighbour_gets_one_too() {
-    for answer_bytes_max in [900 << 10, 1_600 << 10] {
-        let member = Member::new(true, Limits { answer_bytes_max, ..limits() });
+    for (is_divided, kib) in [(true, 900), (true, 1_600), (false, 900)] {
+        let limits = Limits { answer_bytes_max: kib << 10, slice_steps: 10, ..limits() };
+        let member = Member::new(is_divided, limits);
         let red = member.token(RED).await;
         let _slow = member.connect(0, &[(&*red, RANGE, &*list(RED)); 4]).await;
         let used = load(&member.front, "answer_bytes").used;
@@ -171,8 +172,10 @@ async fn users_of_one_connection_have_shares_of_their_own() {
     let part = &message(0, &[0; 2_000])[..1_000];
     let mut calls = vec![(&*red, PUT, part); 20];
     calls.extend([(&*blue, PUT, part); 20]);
+    let third = member.token("reader").await;
+    calls.extend([(&*third, PUT, part); 20]);
     let _proxy = member.connect(0, &calls).await;
-    assert_eq!(load(&member.front, "partial_bytes").used, 8_000 + 4_000);
+    assert_eq!(load(&member.front, "partial_bytes").used, 8_000 + 4_000 + 2_000);
 }
 
 #[tokio::test(start_paused = true)]
