@@ -1,8 +1,9 @@
 """A client whose certificate names a user with the prefix `app/` and the keyspace `shop`, in a cluster of `quorate init`.
 
-The program works within those keys, and checks that it is refused outside them.
+The program works within those keys, and checks that it is refused outside them. The Go program also gives its user a rate, and deletes it.
 """
 import json
+import os
 import ssl
 import urllib.request
 from pathlib import Path
@@ -17,10 +18,11 @@ def check(binary: Path, port: int, program: Path) -> None:
         home, address = Path(directory), f"127.0.0.1:{port}"
         run(binary, "init", "prod", "--hosts", f"a={address}", "--in-place", "--tikv", "--clients", "app", "--backup-to", home / "backups", cwd=home)
         root = home / "prod/clients/root"
+        files = ["--cacert", root / "ca.crt", "--cert", root / "tls.crt", "--key", root / "tls.key"]
+        as_root = [str(word) for word in (binary, "ctl", "--endpoints", f"https://{address}", *files)]
 
         def ctl(line: str, check: bool = True) -> str:
-            files = ["--cacert", root / "ca.crt", "--cert", root / "tls.crt", "--key", root / "tls.key"]
-            return run(binary, "ctl", "--endpoints", f"https://{address}", *files, *line.split(), check=check)
+            return run(*as_root, *line.split(), check=check)
 
         with running(home / "log", binary, "server", "--config-file", "prod/hosts/a/quorate.yaml", cwd=home):
             until(lambda: ctl("raw put other/1 own", check=False) == "OK", "the regions")
@@ -33,6 +35,6 @@ def check(binary: Path, port: int, program: Path) -> None:
             for line in ("role add tenant", "user grant-role app tenant", "role grant-permission tenant readwrite app/ --prefix --tikv",
                          "role grant-permission tenant readwrite --keyspace shop", "settings set tikv-auth on", "region split app/10"):
                 ctl(line)
-            said = run(program, address, home / "prod/clients/app", timeout=120)
+            said = run(program, address, home / "prod/clients/app", timeout=120, env=os.environ | {"CTL": "\n".join(as_root)})
             assert "restricted: ok" in said.splitlines(), said
             assert ctl("raw get other/1").split() == ["other/1", "own"]

@@ -2,6 +2,9 @@
 // that begin with "app/", and the keyspace "shop". See interop/tikv_clients/restricted.py.
 //
 //	restricted HOST:PORT DIRECTORY-OF-THE-CERTIFICATE
+//
+// Root's certificate is in the directory "root" beside that one. The variable CTL has the words of
+// `quorate ctl` as root, one on each line. The program ends by deleting its user.
 package main
 
 import (
@@ -9,6 +12,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/pingcap/kvproto/pkg/kvrpcpb"
@@ -29,18 +33,12 @@ func main() {
 
 	raw := must(rawkv.NewClient(ctx, endpoints, security))
 	useRaw(raw, "app/", "app0")
-	_, err := raw.Get(ctx, []byte("other/1"))
-	refused("a raw get", err)
-	refused("a raw put", raw.Put(ctx, []byte("other/1"), []byte("taken")))
-	refused("a deletion of a range", raw.DeleteRange(ctx, []byte("other/"), []byte("other0")))
-	_, _, err = raw.Scan(ctx, []byte("app/"), nil, 1000)
+	_, _, err := raw.Scan(ctx, []byte("app/"), nil, 1000)
 	refused("a raw scan without an end", err)
 
 	client := must(txnkv.NewClient(endpoints))
 	useTransactions(client, "app/", "app0")
 	txn := must(client.Begin())
-	_, err = txn.Get(ctx, []byte("other/1"))
-	refused("a get", err)
 	check(txn.Set([]byte("app/00"), []byte("half")))
 	check(txn.Set([]byte("other/1"), []byte("taken")))
 	refused("a commit", txn.Commit(ctx))
@@ -51,6 +49,15 @@ func main() {
 	useTransactions(must(txnkv.NewClient(endpoints, txnkv.WithAPIVersion(v2), txnkv.WithKeyspace("shop"))), "k", "")
 	_, err = must(rawkv.NewClientWithOpts(ctx, endpoints, options...)).Get(ctx, []byte("k"))
 	refused("a get in another keyspace", err)
+
+	root := filepath.Join(files, "..", "root")
+	config.UpdateGlobal(func(it *config.Config) {
+		it.Security = config.NewSecurity(root+"/ca.crt", root+"/tls.crt", root+"/tls.key", nil)
+	})
+	keepAsyncCommit(client, must(txnkv.NewClient(endpoints)))
+	refuseForeignCalls(raw, client)
+	refuseCallsAboveTheRate(raw, client)
+	refuseCallsOfDeletedUser(raw, client)
 	fmt.Println("restricted: ok")
 }
 

@@ -57,6 +57,12 @@ pub(crate) fn described(message: String) -> errorpb::Error {
     errorpb::Error { message, ..errorpb::Error::default() }
 }
 
+/// The region error on which clients back off.
+pub(crate) fn busy(why: &str) -> errorpb::Error {
+    let busy = errorpb::ServerIsBusy { reason: why.to_owned(), ..Default::default() };
+    errorpb::Error { server_is_busy: Some(busy), ..described(why.to_owned()) }
+}
+
 pub(crate) fn region_error(error: &RegionError, region: RegionId) -> errorpb::Error {
     let mut answer = described(format!("region {region}: {error}"));
     let region_id = region.0;

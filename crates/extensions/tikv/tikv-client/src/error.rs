@@ -3,7 +3,7 @@
 use std::{fmt::Display, time::Duration};
 
 use quorate_dial::grpc::{CallError, Code};
-use quorate_tikv_proto::{PERMISSION_DENIED, errorpb, kvrpcpb::KeyError};
+use quorate_tikv_proto::{errorpb, kvrpcpb::KeyError};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -75,10 +75,10 @@ impl Error {
     pub(crate) fn of_region(place: impl Display, error: &errorpb::Error) -> Self {
         if error.disk_full.is_some() {
             Self::Refused(format!("{place}: its disk is full: delete data, or give it more space"))
-        } else if error.message.starts_with(PERMISSION_DENIED) {
-            Self::Refused(format!("a store refuses: {}", error.message))
-        } else if error.raft_entry_too_large.is_some() {
+        } else if error.raft_entry_too_large.is_some_and(|it| it.entry_size > 0) {
             Self::Refused(format!("{place}: the request is too large for its log"))
+        } else if error.raft_entry_too_large.is_some() {
+            Self::Refused(format!("a store refuses: {}", error.message))
         } else if error.server_is_busy.is_some() {
             Self::Region(format!("{place}: it is busy"))
         } else if error.message.is_empty() {

@@ -53,6 +53,10 @@ quorate_duties::finding_codes! {
         "The behaviour of a client has changed a setting of the cluster, or has ended its effect.",
         "If that is not intended, correct the client that the finding describes, and check `quorate ctl settings`.";
 
+    CONNECTION_SHARED = "connection-shared",
+        "A tenant's raw and transactional clients share a connection to PD, so its scans can fail at a boundary between raw keys. Other tenants are not affected.",
+        "Give the tenant's raw clients a connection of their own. If that is not possible, `quorate ctl settings set tikv-raw-splits 0` stops such splits for all tenants.";
+
     SAFE_POINT_HELD = "safe-point-held",
         "A service safe point has stopped garbage collection.",
         "Let that service finish, or end its claim with `quorate ctl region safe-point release SERVICE`.";

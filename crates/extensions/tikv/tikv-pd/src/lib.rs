@@ -31,8 +31,8 @@ pub use quorate_tikv_placement::{
     LoadRates, SchedulerChange, SchedulerMode, SettingName, StoreInfo,
 };
 pub use rights::{
-    ClientRights, Duty, KeyRanges, KeyRight, RateLimit, RoleGrants, StoreAccess, key_refusal,
-    shown_key,
+    ABOVE_RATE, ClientRights, Duty, KeyRanges, KeyRight, RateLimit, RoleGrants, StoreAccess,
+    key_refusal, shown_key,
 };
 pub use service::bounds::{ROUNDED_PEER, round_bound, rounded_region};
 pub use service::routes::{ROUTES, RouteSpec};

@@ -1,6 +1,6 @@
 //! What one client may do on TiKV's and PD's APIs, and the port through which the services ask.
 
-use std::{fmt::Debug, sync::Arc};
+use std::{collections::BTreeSet, fmt::Debug, ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -9,6 +9,15 @@ use quorate_sorted::SharedSort;
 use quorate_tikv_proto::PERMISSION_DENIED;
 use quorate_tikv_txn::memcomparable;
 
+use crate::PdAgent;
+
+/// The text that refuses a call above its user's rate.
+pub const ABOVE_RATE: &str =
+    "this user is above its rate: slow down, or see `quorate ctl quota rate`";
+
+/// The most regions into which a user with a rate may split its keys. Each region takes memory and
+/// time on its stores, however little data it has. Regions still split by size beyond this.
+const TENANT_REGIONS_MAX: usize = 1_024;
 /// The most bytes of a key that a refusal or an audit line shows.
 const SHOWN_KEY_BYTES_MAX: usize = 128;
 
@@ -32,6 +41,10 @@ pub trait RateLimit: Debug + Send + Sync {
 
     /// The same for the bytes of a request that enters the log and stores no data.
     fn admit_logged(&self, bytes: u64) -> bool;
+
+    /// The same for work of placement that is worth this many requests. It has an allowance of its
+    /// own, so a large split never shuts out the user's reads and writes.
+    fn admit_placement(&self, requests: u64) -> bool;
 }
 
 /// A kind of access to keys.
@@ -159,16 +172,43 @@ impl ClientRights {
             || memcomparable::decode(bound).is_some_and(|key| is_own(&key))
     }
 
-    /// Requires the right to split at these bounds.
+    /// Counts work of placement, such as new regions, against its rate.
     ///
     /// # Errors
     /// The refusal's text.
-    pub fn require_bounds(&self, bounds: &[Bytes]) -> Result<(), String> {
-        let foreign = bounds.iter().find(|bound| !self.owns_bound(bound));
-        foreign.map_or(Ok(()), |bound| {
+    pub fn charge_placement(&self, requests: usize) -> Result<(), String> {
+        let is_refused = |rate: &dyn RateLimit| !rate.admit_placement(requests as u64);
+        if requests > 0 && self.rate.as_deref().is_some_and(is_refused) {
+            return Err(ABOVE_RATE.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Requires the right to split at these bounds, and room for the new regions.
+    ///
+    /// # Errors
+    /// The refusal's text.
+    pub fn require_split(&self, agent: &PdAgent, bounds: &[Bytes]) -> Result<(), String> {
+        if let Some(bound) = bounds.iter().find(|bound| !self.owns_bound(bound)) {
             let key = memcomparable::decode(bound).map_or_else(|| bound.clone(), Bytes::from);
-            Err(key_refusal(KeyRight::Write, &shown_key(&key)))
-        })
+            return Err(key_refusal(KeyRight::Write, &shown_key(&key)));
+        }
+        if self.rate.is_none() || self.has(Duty::Maintenance) {
+            return Ok(());
+        }
+        let mut own: BTreeSet<_> = bounds.iter().cloned().collect();
+        agent.walk_regions(&[], |found| {
+            own.extend(Some(found.region.start.clone()).filter(|start| self.owns_bound(start)));
+            ControlFlow::Continue(())
+        });
+        if own.len() > TENANT_REGIONS_MAX {
+            return Err(format!(
+                "{PERMISSION_DENIED}: a user with a rate may split its keys into at most \
+                 {TENANT_REGIONS_MAX} regions: leave the splits to the cluster, or run `quorate ctl \
+                 region split` as root"
+            ));
+        }
+        Ok(())
     }
 
     /// The end of some permitted range that has `key`.

@@ -91,7 +91,7 @@ pub use leader::{
     deadlock::DeadlockDetector,
     lock_wait::{LockWait, LockWaitQueue},
 };
-pub use methods::{KvMethod, KvRequest, KvResponse};
+pub use methods::{KvMethod, KvRequest, KvResponse, final_error};
 pub use query::{Query, QueryReply, read, read_with};
 pub use resolution::{BACKUP_WAIT_MS_MAX, Blockers, Fate, Inquiry, InquiryStep, SnapshotReader};
 pub use tables::{

@@ -31,21 +31,29 @@ macro_rules! set_error {
         $response.error = Some(Box::new($error));
         $response.pairs = vec![KvPair { error: $response.error.clone(), ..KvPair::default() }];
     }};
-    // Raw clients take a pair with an error for data. `RaftEntryTooLarge` is the one region error
-    // that both the Go and the Rust client hand to the program at once.
+    // Raw clients take a pair with an error for data.
     (region, $response:ident, $error:ident) => {
-        $response.region_error = Some(Box::new(errorpb::Error {
-            message: $error.abort,
-            raft_entry_too_large: Some(errorpb::RaftEntryTooLarge::default()),
-            ..errorpb::Error::default()
-        }))
+        $response.region_error = Some(Box::new(final_error($error.abort)))
     };
+    // client-go ignores the response's own field, and would take the call for a success. After
+    // `CheckSecondaryLocks`, it would then roll back a transaction that has committed.
+    ((region $own:ident), $response:ident, $error:ident) => {{
+        $response.region_error = Some(Box::new(final_error($error.abort.clone())));
+        set_error!($own, $response, $error);
+    }};
+}
+
+/// A refusal as a region error. `RaftEntryTooLarge` is the one kind that all clients hand to the
+/// program at once.
+pub fn final_error(message: String) -> errorpb::Error {
+    let raft_entry_too_large = Some(errorpb::RaftEntryTooLarge::default());
+    errorpb::Error { message, raft_entry_too_large, ..errorpb::Error::default() }
 }
 
 /// A row: the number in stored commands, the variant, the gRPC method, request, response, and
 /// where the response takes an error.
 macro_rules! methods {
-    (batched: [$($batched:ident)*] $($number:literal $variant:ident $name:literal $request:ident $response:ident $slot:ident;)*) => {
+    (batched: [$($batched:ident)*] $($number:literal $variant:ident $name:literal $request:ident $response:ident $slot:tt;)*) => {
         /// A method that this crate evaluates.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum KvMethod {
@@ -217,15 +225,15 @@ methods! {
     20 RawDeleteRange "RawDeleteRange" RawDeleteRangeRequest RawDeleteRangeResponse text;
     21 RawBatchScan "RawBatchScan" RawBatchScanRequest RawBatchScanResponse region;
     23 PessimisticLock "KvPessimisticLock" PessimisticLockRequest PessimisticLockResponse list;
-    24 PessimisticRollback "KVPessimisticRollback" PessimisticRollbackRequest PessimisticRollbackResponse list;
+    24 PessimisticRollback "KVPessimisticRollback" PessimisticRollbackRequest PessimisticRollbackResponse (region list);
     25 CheckTxnStatus "KvCheckTxnStatus" CheckTxnStatusRequest CheckTxnStatusResponse single;
     26 TxnHeartBeat "KvTxnHeartBeat" TxnHeartBeatRequest TxnHeartBeatResponse single;
-    33 CheckSecondaryLocks "KvCheckSecondaryLocks" CheckSecondaryLocksRequest CheckSecondaryLocksResponse single;
+    33 CheckSecondaryLocks "KvCheckSecondaryLocks" CheckSecondaryLocksRequest CheckSecondaryLocksResponse (region single);
     37 Flush "KvFlush" FlushRequest FlushResponse list;
     38 BufferBatchGet "KvBufferBatchGet" BufferBatchGetRequest BufferBatchGetResponse single;
     100 RawGetKeyTtl "RawGetKeyTTL" RawGetKeyTtlRequest RawGetKeyTtlResponse text;
     101 RawCas "RawCompareAndSwap" RawCasRequest RawCasResponse text;
-    102 RawChecksum "RawChecksum" RawChecksumRequest RawChecksumResponse text;
+    102 RawChecksum "RawChecksum" RawChecksumRequest RawChecksumResponse (region text);
     103 UnsafeDestroyRange "UnsafeDestroyRange" UnsafeDestroyRangeRequest UnsafeDestroyRangeResponse text;
     104 MvccGetByKey "MvccGetByKey" MvccGetByKeyRequest MvccGetByKeyResponse text;
     105 MvccGetByStartTs "MvccGetByStartTs" MvccGetByStartTsRequest MvccGetByStartTsResponse text;

@@ -30,7 +30,7 @@ use quorate_tikv_proto::fields::MessageFields;
 use quorate_tikv_proto::kvrpcpb::{
     GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, StoreSafeTsResponse,
 };
-use quorate_tikv_txn::KvMethod;
+use quorate_tikv_txn::{KvMethod, KvResponse};
 
 use crate::{TikvStore, UnknownOutcome, budget::ClientBudget};
 
@@ -223,8 +223,7 @@ impl TikvService {
         if let Err(why) =
             self.store.agent.check_fields(MessageFields::of(call.method().path), &request)
         {
-            let response = method.refusal(why);
-            return Ok(framed(response.encoded_len(), |out| response.encode(out)));
+            return reply(&method.refusal(why), &call);
         }
         let request_bytes = request.len();
         let request = method.decode(request);
@@ -236,7 +235,7 @@ impl TikvService {
                 "the outcome is unknown: the write may have taken effect, or may yet",
             )
         })?;
-        Ok(framed(response.encoded_len(), |out| response.encode(out)))
+        reply(&response, &call)
     }
 
     /// Stores have no slowness score, so each reports the best one.
@@ -263,6 +262,13 @@ fn count_fields(mut request: Bytes, mut count: usize) -> Result<usize, Status> {
         }
     }
     Ok(count)
+}
+
+fn reply(response: &KvResponse, call: &GrpcCall) -> Result<CallReply, Status> {
+    match refusals::status_for_rust_client(response, &call.metadata) {
+        Some(status) => Err(status),
+        None => Ok(framed(response.encoded_len(), |out| response.encode(out))),
+    }
 }
 
 /// The reply whose message of `length` bytes `encode` appends.

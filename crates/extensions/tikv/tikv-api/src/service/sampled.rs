@@ -8,7 +8,7 @@ use quorate_calls::Rate;
 use quorate_rpc::{
     ClientConnection, ClientInfo, Code, activity::RefusalKind, sampling::SampledApi,
 };
-use quorate_tikv_pd::{ClientRights, LoadRates};
+use quorate_tikv_pd::{ABOVE_RATE, ClientRights, LoadRates};
 use quorate_tikv_proto::{errorpb, kvrpcpb as pb};
 use quorate_tikv_region::RegionId;
 use quorate_tikv_txn::{KvRequest, KvResponse};
@@ -19,7 +19,7 @@ use super::{
     confined::{self, Confined},
     permissions,
 };
-use crate::{UnknownOutcome, budget::ClientBudget, errors::described};
+use crate::{UnknownOutcome, budget::ClientBudget, errors::busy};
 
 /// The reason why a client's request is not executed.
 enum Denial {
@@ -59,8 +59,7 @@ impl TikvService {
                 Rate::Exempt => fits_log(),
             };
             if !is_admitted {
-                let why = "this user is above its rate: slow down, or see `quorate ctl quota rate`";
-                return Err(Denial::Later(why.to_owned()));
+                return Err(Denial::Later(ABOVE_RATE.to_owned()));
             }
         }
         Ok(Some(rights))
@@ -154,12 +153,6 @@ fn repeated_bytes(request: &KvRequest) -> usize {
         return mutations.len() * primary.len();
     }
     0
-}
-
-/// The region error on which clients back off.
-fn busy(why: &str) -> errorpb::Error {
-    let busy = errorpb::ServerIsBusy { reason: why.to_owned(), ..Default::default() };
-    errorpb::Error { server_is_busy: Some(busy), ..described(why.to_owned()) }
 }
 
 /// `None` for an error that only makes the client look for the region again.

@@ -8,13 +8,13 @@ use quorate_tikv_proto::{
     kvrpcpb::{SplitRegionRequest, SplitRegionResponse},
     metapb,
 };
-use quorate_tikv_txn::memcomparable;
+use quorate_tikv_txn::{final_error, memcomparable};
 
 use super::TikvService;
 use crate::{
     TikvStore,
     bounds::SenderBounds,
-    errors::{described, region_error},
+    errors::{busy, described, region_error},
 };
 
 impl TikvService {
@@ -23,21 +23,21 @@ impl TikvService {
         client: &ClientInfo,
         request: SplitRegionRequest,
     ) -> Result<SplitRegionResponse, Status> {
-        if let Some(rights) = self.access.rights(client)?
-            && let Err(why) = rights.require_bounds(&boundaries(&request))
+        let Some(rights) = self.access.rights(client)? else {
+            return Ok(self.store.split(request).await);
+        };
+        let bounds = boundaries(&request);
+        let refusal = if let Err(why) = rights.charge_placement(bounds.len()) {
+            busy(&why)
+        } else if let Err(why) = rights.require_split(&self.store.agent, &bounds)
             && !self.access.is_member(client).await
         {
-            let region_error = Some(final_error(why).into());
-            return Ok(SplitRegionResponse { region_error, ..Default::default() });
-        }
-        Ok(self.store.split(request).await)
+            final_error(why)
+        } else {
+            return Ok(self.store.split(request).await);
+        };
+        Ok(SplitRegionResponse { region_error: Some(refusal.into()), ..Default::default() })
     }
-}
-
-/// The one region error that clients hand to the program at once.
-fn final_error(why: String) -> errorpb::Error {
-    let raft_entry_too_large = Some(errorpb::RaftEntryTooLarge::default());
-    errorpb::Error { raft_entry_too_large, ..described(why) }
 }
 
 /// The request's keys as bounds of regions, ascending.

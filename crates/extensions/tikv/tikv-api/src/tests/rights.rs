@@ -123,6 +123,20 @@ fn every_method_needs_its_right_for_every_key_that_it_names() {
     assert!(KvMethod::ALL.iter().all(|method| refused.iter().any(|it| it.method() == *method)));
 }
 
+/// client-go reads no other error of these methods.
+#[test]
+fn refusal_is_a_region_error_where_clients_read_no_other() {
+    let is_final = |method: &&KvMethod| {
+        let refusal = method.refusal("why");
+        assert!(format!("{refusal:?}").contains("\"why\""), "{method:?}");
+        refusal.region_error().is_some_and(|it| it.raft_entry_too_large.is_some())
+    };
+    let names: Vec<_> = KvMethod::ALL.iter().filter(is_final).map(|it| it.name()).collect();
+    let expected = "RawBatchGet RawScan RawBatchScan KVPessimisticRollback KvCheckSecondaryLocks \
+                    RawChecksum";
+    assert_eq!(names.join(" "), expected);
+}
+
 #[test]
 fn only_a_client_with_all_rights_changes_the_marker_of_a_restore() {
     for (needs, request) in requests(str::from_utf8(RESTORE_MARKER_KEY).unwrap()) {

@@ -122,7 +122,7 @@ impl Policy {
             let rights = Arc::new(ClientRights {
                 grants: is_enforced.then(|| held.collect()),
                 duties: duties.into_iter().filter(|it| it.1).map(|it| it.0).collect(),
-                rate: user.rate.and_then(&pace).map(|pace| Box::new(UserRate(pace)) as _),
+                rate: user.rate.and_then(&pace).map(|pace| Box::new(UserRate::new(pace)) as _),
             });
             let is_root = user.roles.iter().any(|role| role == ROOT);
             let standing =
@@ -164,15 +164,30 @@ fn grants(role: &authpb::Role) -> RoleGrants {
 }
 
 #[derive(Debug)]
-struct UserRate(Arc<Pace>);
+struct UserRate {
+    calls: Arc<Pace>,
+    /// Its unit is a request. It is kept as a rate of bytes, since one call may take many.
+    placement: Pace,
+}
+
+impl UserRate {
+    fn new(calls: Arc<Pace>) -> Self {
+        let bytes_per_second = calls.rate().requests_per_second;
+        Self { calls, placement: Pace::new(Rate { bytes_per_second, ..Rate::default() }) }
+    }
+}
 
 impl RateLimit for UserRate {
     fn admit(&self, written_bytes: Option<u64>) -> bool {
-        self.0.admit(rate_clock_ns(), written_bytes.map_or(Demand::Request, Demand::Write))
+        self.calls.admit(rate_clock_ns(), written_bytes.map_or(Demand::Request, Demand::Write))
     }
 
     fn admit_logged(&self, bytes: u64) -> bool {
-        self.0.admit_logged(rate_clock_ns(), bytes)
+        self.calls.admit_logged(rate_clock_ns(), bytes)
+    }
+
+    fn admit_placement(&self, requests: u64) -> bool {
+        self.placement.admit_logged(rate_clock_ns(), requests)
     }
 }
 
@@ -213,5 +228,18 @@ impl UserList {
             lists_all_retired: true,
             ..Self::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_split_delays_only_later_work_of_placement() {
+        let rate = Rate { requests_per_second: 1, ..Rate::default() };
+        let rate = UserRate::new(Arc::new(Pace::new(rate)));
+        assert!(rate.admit_placement(100_000) && !rate.admit_placement(1));
+        assert!(rate.admit(None));
     }
 }

@@ -190,6 +190,7 @@ impl PdAgent {
     pub fn examine(&self, report: &mut HealthReport) {
         let core = &self.core;
         let now = self.core.now();
+        let sharing = core.tenants_that_share();
         let state = core.state.lock();
         let mut stores = core.known_profiles(&state);
         stores.retain(|_, it| it.stage != StoreStage::Retired);
@@ -213,6 +214,14 @@ impl PdAgent {
         report.check("plans and drains", core.stuck_moves(&state, &stores));
         report.check("garbage collection", core.held_garbage(&state));
         report.check("settings that clients change", state.overridden_settings());
+        let splits_raw_keys = state.settings.values.get(&SettingName::RawSplits) != Some(&0);
+        let shared = listed(sharing).filter(|_| splits_raw_keys).map(|users| {
+            let what = format!(
+                "Raw and transactional clients of these users share a connection to PD: {users}."
+            );
+            codes::CONNECTION_SHARED.finding(Warning, what)
+        });
+        report.check("connections to PD", shared);
         report.check("clocks of stores", core.clock_skews(&state));
         let is_settled = stores.values().all(|it| age(it) >= REPAIR_GRACE)
             && now >= state.watch.settings_since + REPAIR_GRACE;

@@ -45,6 +45,7 @@ use std::{
 use bytes::Bytes;
 use futures_channel::oneshot;
 use parking_lot::{Mutex, RwLock};
+use quorate_rpc::ClientConnection;
 use quorate_tikv_placement::{
     ClockReading, LoadTable, PlacementCatalog, RegionTable, ReplicatedSettings, SafePointPace,
     Scheduler, SteadyClock,
@@ -112,6 +113,7 @@ impl PdAgent {
             origins,
             unknown_fields: UnknownFields::default(),
             has_shared_connection: AtomicBool::new(false),
+            shared_by_tenants: Mutex::default(),
             state,
         };
         Arc::new(Self { core: Arc::new(core) })
@@ -238,6 +240,8 @@ pub(crate) struct Core {
     pub(crate) unknown_fields: UnknownFields,
     /// Raw clients and transactions share a connection, and the settings do not show it yet.
     has_shared_connection: AtomicBool,
+    /// Such connections of users that may change no setting.
+    shared_by_tenants: Mutex<Vec<Weak<ClientConnection>>>,
     state: Mutex<State>,
 }
 

@@ -1,11 +1,12 @@
 //! The keys at which a region may begin.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
 };
 
 use bytes::Bytes;
+use quorate_rpc::ClientConnection;
 use quorate_tikv_placement::{SettingName, SettingSeed};
 use quorate_tikv_region::BOUNDARY_BYTES_MAX;
 use quorate_tikv_store::RegionStatus;
@@ -16,6 +17,8 @@ use crate::PdError;
 
 /// The most keys in a client's split.
 const REQUESTED_SPLIT_KEYS_MAX: usize = 16_384;
+/// The most shared connections of tenants that a store remembers for the doctor.
+const SHARED_CONNECTIONS_MAX: usize = 256;
 /// The feature level from which all stores round plain bounds for the clients that decode them.
 const PLAIN_BOUNDS_LEVEL: u8 = 5;
 
@@ -65,6 +68,23 @@ impl Core {
     /// Notes that raw clients of API V1 and transactions share a connection to this store.
     pub(crate) fn note_shared_connection(&self) {
         self.has_shared_connection.store(true, Relaxed);
+    }
+
+    /// The same for a user that may change no setting. The operator decides.
+    pub(crate) fn note_shared_connection_of_tenant(&self, connection: Weak<ClientConnection>) {
+        let mut all = self.shared_by_tenants.lock();
+        all.retain(|it| it.strong_count() > 0);
+        if all.len() >= SHARED_CONNECTIONS_MAX {
+            all.remove(0);
+        }
+        all.push(connection);
+    }
+
+    /// The users of those connections that are still open, as printable text.
+    pub(crate) fn tenants_that_share(&self) -> BTreeSet<String> {
+        let all = self.shared_by_tenants.lock().clone();
+        let names = all.iter().filter_map(|it| it.upgrade()?.info.common_name.clone());
+        names.map(|name| crate::shown_key(name.as_bytes())).collect()
     }
 
     /// This store's seeds. A cluster that is upgraded under a shared connection begins without raw

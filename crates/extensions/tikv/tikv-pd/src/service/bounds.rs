@@ -9,7 +9,8 @@
 //! peer, and a store refuses a raw request with the mark.
 //!
 //! No view suits a connection that both kinds share, so one that is noticed stops the scheduler
-//! from making plain bounds.
+//! from making plain bounds. That concerns all tenants, so the connection of a user whose roles are
+//! enforced is only reported.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +25,10 @@ use quorate_tikv_proto::{EXACT_BOUNDS_SENDER, metapb, pdpb::RequestHeader};
 use quorate_tikv_region::{RegionId, ReplicaId};
 use quorate_tikv_txn::memcomparable;
 
-use crate::agent::{Core, Lookup, Route};
+use crate::{
+    StoreAccess,
+    agent::{Core, Lookup, Route},
+};
 
 /// The bit that marks the peer ids of a region whose bounds were rounded.
 pub const ROUNDED_PEER: u64 = 1 << 62;
@@ -106,9 +110,25 @@ struct Repeats {
 pub(crate) struct ClientView {
     evidence: Mutex<Evidence>,
     repeats: Mutex<BTreeMap<Answer, Repeats>>,
+    connection: Weak<ClientConnection>,
+    /// `None` if the client has all rights.
+    access: Option<Arc<dyn StoreAccess>>,
 }
 
 impl ClientView {
+    pub(crate) fn new(connection: &Arc<ClientConnection>, access: &Arc<dyn StoreAccess>) -> Self {
+        let connection = Arc::downgrade(connection);
+        Self { connection, access: Some(Arc::clone(access)), ..Self::default() }
+    }
+
+    /// Whether the client's behaviour may change a setting. Its rights are those of this moment,
+    /// since `tikv-auth` may have been turned on after it connected.
+    fn is_trusted(&self) -> bool {
+        let Some(access) = &self.access else { return true };
+        let rights = self.connection.upgrade().and_then(|it| access.rights(&it.info).ok());
+        rights.is_some_and(|rights| rights.is_none_or(|it| it.grants.is_none()))
+    }
+
     pub(crate) fn note_timestamp(&self, core: &Core) {
         self.note(core, Evidence::Timestamp);
     }
@@ -117,7 +137,11 @@ impl ClientView {
         let mut evidence = self.evidence.lock();
         *evidence = match (new.min(*evidence), new.max(*evidence)) {
             (Evidence::Timestamp, Evidence::PlainKey) => {
-                core.note_shared_connection();
+                if self.is_trusted() {
+                    core.note_shared_connection();
+                } else {
+                    core.note_shared_connection_of_tenant(Weak::clone(&self.connection));
+                }
                 Evidence::Shared
             }
             (_, stronger) => stronger,
@@ -187,18 +211,22 @@ impl ClientView {
 /// The views of the open connections, and of at most as many closed ones.
 #[derive(Debug, Default)]
 pub(super) struct ClientViews {
-    views: BTreeMap<ClientId, (Weak<ClientConnection>, Arc<ClientView>)>,
+    views: BTreeMap<ClientId, Arc<ClientView>>,
     open_at_last_sweep: usize,
 }
 
 impl ClientViews {
-    pub(super) fn of(&mut self, connection: &Arc<ClientConnection>) -> Arc<ClientView> {
+    pub(super) fn of(
+        &mut self,
+        connection: &Arc<ClientConnection>,
+        access: &Arc<dyn StoreAccess>,
+    ) -> Arc<ClientView> {
         if self.views.len() > 2 * self.open_at_last_sweep {
-            self.views.retain(|_, (connection, _)| connection.strong_count() > 0);
+            self.views.retain(|_, view| view.connection.strong_count() > 0);
             self.open_at_last_sweep = self.views.len();
         }
-        let new = || (Arc::downgrade(connection), Arc::default());
-        Arc::clone(&self.views.entry(connection.id).or_insert_with(new).1)
+        let new = || Arc::new(ClientView::new(connection, access));
+        Arc::clone(self.views.entry(connection.id).or_insert_with(new))
     }
 }
 

@@ -15,7 +15,7 @@ mod locality;
 mod meta;
 mod metrics;
 mod operators;
-mod permissions;
+pub(crate) mod permissions;
 mod recovery;
 pub(crate) mod regions;
 mod request;
@@ -26,7 +26,7 @@ pub(crate) mod tso;
 use std::sync::Arc;
 
 use ::http::{Request, Response};
-use futures_util::TryStreamExt;
+use futures_util::StreamExt;
 use parking_lot::Mutex;
 use quorate_calls::store_rules;
 use quorate_rpc::{
@@ -77,12 +77,22 @@ struct PdService {
     views: Mutex<bounds::ClientViews>,
 }
 
-/// Checks a request if its permission depends on it. The gate enforces all other permissions.
+impl PdService {
+    fn view(&self, call: &GrpcCall) -> Arc<bounds::ClientView> {
+        self.views.lock().of(call.connection(), &self.access)
+    }
+}
+
+/// Checks a request if its permission depends on it, and charges those that are not look-ups to the
+/// user's rate. The gate enforces all other permissions.
 macro_rules! permit {
     (StoreByRequest, $service:ident, $call:ident, $handler:path, $request:ident) => {
         let $request = request_of($handler, $request);
         let client = &$call.connection().info;
         permissions::check(&*$service.access, &$service.agent, client, &$request).await?;
+    };
+    (StoreClient, $service:ident, $call:ident, $handler:path, $request:ident) => {
+        permissions::charge(&*$service.access, &$call.connection().info, 1)?;
     };
     ($other:ident, $service:ident, $call:ident, $handler:path, $request:ident) => {};
 }
@@ -105,7 +115,7 @@ macro_rules! unary_methods {
                 $($path => {
                     let request = agent.checked_request(call).await?;
                     permit!($permission, service, call, $handler, request);
-                    $(let $view = service.views.lock().of(call.connection());)?
+                    $(let $view = service.view(call);)?
                     Ok(CallReply::message(&$handler(&agent.core, $(&$view,)? request).await?))
                 })*
                 path => Err(unknown_method(path, |_| true)),
@@ -162,14 +172,19 @@ impl Service for PdService {
         Box::pin(async move {
             let core = &self.agent.core;
             if call.method().path == TSO {
-                let view = self.views.lock().of(call.connection());
+                let view = self.view(&call);
                 let requests = Arc::clone(&self.agent).checked_requests(&mut call);
-                let noted = Arc::clone(core);
-                let requests = requests.inspect_ok(move |_| view.note_timestamp(&noted));
+                let service = Arc::clone(&self);
+                let connection = Arc::clone(call.connection());
+                let requests = requests.map(move |request| {
+                    let request = request?;
+                    view.note_timestamp(&service.agent.core);
+                    permissions::charge_timestamps(&*service.access, &connection.info, request)
+                });
                 return Ok(CallReply::stream(tso::stream(Arc::clone(core), requests)));
             }
             if call.method().path == QUERY_REGION {
-                let view = self.views.lock().of(call.connection());
+                let view = self.view(&call);
                 let requests = Arc::clone(&self.agent).checked_requests(&mut call);
                 return Ok(CallReply::stream(regions::queries(Arc::clone(core), view, requests)));
             }

@@ -1,28 +1,60 @@
-//! The rights that PD's calls need for what their requests name.
+//! The rights that PD's calls need for what their requests name, and their cost under a rate.
 
 use quorate_rpc::{ClientInfo, Status};
-use quorate_tikv_placement::GC_WORKER;
+use quorate_tikv_placement::{GC_WORKER, TIMESTAMP_COUNT_MAX};
 use quorate_tikv_proto::pdpb;
 use quorate_tikv_region::RegionId;
 
 use crate::{ClientRights, Duty, PdAgent, StoreAccess, agent::OWN_SERVICES};
 
+/// A request for this many timestamps counts as one under a rate. Smaller requests are free: only
+/// large ones can use up the timestamps of a millisecond, which takes PD's clock ahead and so ends
+/// the locks of all tenants early.
+const TIMESTAMPS_PER_REQUEST: u32 = 256;
+
 /// The request of a method that declares the permission `StoreByRequest`.
-pub(super) trait Guarded: Sync {
+pub(crate) trait Guarded: Sync {
     /// Fails with the text of the refusal.
     fn permit(&self, rights: &ClientRights, agent: &PdAgent) -> Result<(), String>;
+
+    /// The number of regions that it makes or moves. Each counts as a request under a rate.
+    fn regions(&self) -> usize {
+        0
+    }
 }
 
-pub(super) async fn check(
+pub(crate) async fn check(
     access: &dyn StoreAccess,
     agent: &PdAgent,
     client: &ClientInfo,
     request: &dyn Guarded,
 ) -> Result<(), Status> {
     let Some(rights) = access.rights(client)? else { return Ok(()) };
+    rights.charge_placement(request.regions()).map_err(Status::resource_exhausted)?;
     match request.permit(&rights, agent) {
         Err(why) if !access.is_member(client).await => Err(Status::permission_denied(why)),
         Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Charges a call that needs no right.
+pub(super) fn charge(
+    access: &dyn StoreAccess,
+    client: &ClientInfo,
+    requests: usize,
+) -> Result<(), Status> {
+    let Some(rights) = access.rights(client)? else { return Ok(()) };
+    rights.charge_placement(requests).map_err(Status::resource_exhausted)
+}
+
+pub(crate) fn charge_timestamps(
+    access: &dyn StoreAccess,
+    client: &ClientInfo,
+    request: pdpb::TsoRequest,
+) -> Result<pdpb::TsoRequest, Status> {
+    match request.count.min(TIMESTAMP_COUNT_MAX) / TIMESTAMPS_PER_REQUEST {
+        0 => Ok(request),
+        requests => charge(access, client, requests as usize).map(|()| request),
     }
 }
 
@@ -77,14 +109,22 @@ impl Guarded for pdpb::UpdateGcSafePointRequest {
 }
 
 impl Guarded for pdpb::SplitRegionsRequest {
-    fn permit(&self, rights: &ClientRights, _: &PdAgent) -> Result<(), String> {
-        rights.require_bounds(&self.split_keys)
+    fn permit(&self, rights: &ClientRights, agent: &PdAgent) -> Result<(), String> {
+        rights.require_split(agent, &self.split_keys)
+    }
+
+    fn regions(&self) -> usize {
+        self.split_keys.len()
     }
 }
 
 impl Guarded for pdpb::SplitAndScatterRegionsRequest {
-    fn permit(&self, rights: &ClientRights, _: &PdAgent) -> Result<(), String> {
-        rights.require_bounds(&self.split_keys)
+    fn permit(&self, rights: &ClientRights, agent: &PdAgent) -> Result<(), String> {
+        rights.require_split(agent, &self.split_keys)
+    }
+
+    fn regions(&self) -> usize {
+        2 * self.split_keys.len()
     }
 }
 
@@ -101,5 +141,9 @@ impl Guarded for pdpb::ScatterRegionRequest {
             return Ok(());
         }
         rights.require(Duty::Maintenance)
+    }
+
+    fn regions(&self) -> usize {
+        self.regions_id.len().max(1)
     }
 }

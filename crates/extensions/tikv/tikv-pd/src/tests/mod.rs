@@ -8,4 +8,5 @@ mod newer_calls;
 mod plans;
 mod recovery;
 mod service;
+mod tenants;
 mod tools;

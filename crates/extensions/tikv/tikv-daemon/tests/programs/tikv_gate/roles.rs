@@ -160,6 +160,25 @@ async fn may_feed(channel: &Channel) -> bool {
     is_served(pd::<(), ()>(channel, changes::READ_PATH, ()).await)
 }
 
+/// For a client that may make one request each second.
+async fn placement_is_refused_after_a_large_split(app: &Channel) {
+    let split = async || {
+        let split_keys = (0..2_000).map(|nth| format!("app/{nth}").into()).collect();
+        let request = kvrpcpb::SplitRegionRequest { split_keys, ..Default::default() };
+        let answer: kvrpcpb::SplitRegionResponse =
+            pd(app, "/tikvpb.Tikv/SplitRegion", request).await.unwrap();
+        answer.region_error.unwrap()
+    };
+    assert!(split().await.message.contains("at most 1024 regions"));
+    assert!(split().await.server_is_busy.is_some());
+    let ids = pd::<(), ()>(app, "/pdpb.PD/AllocID", ()).await;
+    assert_eq!(ids.unwrap_err().code(), Code::ResourceExhausted);
+    for (count, is_granted) in [(255, true), (256, false)] {
+        let request = pdpb::TsoRequest { count, ..Default::default() };
+        assert_eq!(pd::<_, ()>(app, "/pdpb.PD/Tso", request).await.is_ok(), is_granted);
+    }
+}
+
 #[tokio::test]
 async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
     let cluster = Cluster::start();
@@ -253,6 +272,9 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
             stream.wait_for("app/", "app0", "above its rate").await;
         }
     }
+
+    root("quota rate app --requests 1 --bytes 0");
+    placement_is_refused_after_a_large_split(&cluster.connect(0, "app").await).await;
 
     root("settings set tikv-auth off");
     root("user delete app");
