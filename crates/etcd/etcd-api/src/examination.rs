@@ -1,9 +1,13 @@
 //! The health of a member in any mode of consensus: the findings that a backend shows, the
 //! report that the member serves, and its answers to peers.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_duties::{
     AppliedState, FULL_DISKS_ALARM_ID, HealthFinding, HealthReport, ListedMember, ProcessHealth,
     QuorumMember, QuorumView,
@@ -11,10 +15,14 @@ use quorate_duties::{
     codes::{
         members::{CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
         setup::COMPACTION_OFF,
-        space::{TENANT_LIMITS_DORMANT, TENANT_QUOTA_LOW},
+        space::TENANT_QUOTA_LOW,
     },
 };
-use quorate_etcd_kv::{StoredSetting, auth::Tenants};
+use quorate_etcd_isolation::{Setup, judge};
+use quorate_etcd_kv::{
+    Reader, StoredSetting,
+    auth::{AuthStore, Tenants},
+};
 use quorate_etcd_proto::{
     etcdserverpb::{AlarmMember, AlarmType, Member},
     inspect::QuotaUsage,
@@ -136,15 +144,46 @@ pub fn examine_key_space(
     };
     report.check("alarms", backend.alarms().unwrap_or_default().iter().map(alarm));
     report.check("quota", quota(status.db_size_bytes, status.quota_bytes));
-    examine_tenants(backend.reader().auth().tenants(), report);
+    let reader = backend.reader();
+    let risks = metrics.isolation.findings(&reader, status.quota_bytes);
+    if !risks.is_empty() || reader.auth().tenants().has_limits() {
+        report.check("the tenants' isolation", risks);
+    }
+    examine_tenants(reader.auth().tenants(), report);
+}
+
+/// The last judgement of the tenants' isolation. It reads all users and roles, and a member examines
+/// itself for every scrape of its metrics, so it is repeated only after a change.
+#[derive(Debug, Default)]
+pub(crate) struct IsolationCache(Mutex<Judgement>);
+
+#[derive(Debug, Default)]
+struct Judgement {
+    auth: Weak<AuthStore>,
+    quota_bytes: u64,
+    serves_tikv: bool,
+    findings: Vec<HealthFinding>,
+}
+
+impl IsolationCache {
+    fn findings(&self, reader: &Reader, quota_bytes: u64) -> Vec<HealthFinding> {
+        let auth = Arc::downgrade(reader.auth());
+        let serves_tikv = matches!(reader.store_table(), Ok(Some(it)) if !it.stores.is_empty());
+        let mut last = self.0.lock();
+        if !last.auth.ptr_eq(&auth)
+            || (last.quota_bytes, last.serves_tikv) != (quota_bytes, serves_tikv)
+        {
+            let database_bytes_max = Some(quota_bytes).filter(|bytes| *bytes > 0);
+            let setup = Setup { database_bytes_max, serves_tikv, ..Setup::from(&**reader.auth()) };
+            *last = Judgement { auth, quota_bytes, serves_tikv, findings: judge(&setup) };
+        }
+        last.findings.clone()
+    }
 }
 
 /// A tenant at its limit is no danger to the cluster, so no finding is critical.
 fn examine_tenants(tenants: &Tenants, report: &mut HealthReport) {
-    let what =
-        "The data has quotas, rates or a setting of tenants that this cluster does not obey.";
-    let dormant = tenants.is_dormant().then(|| TENANT_LIMITS_DORMANT.finding(Warning, what));
-    if dormant.is_none() && !tenants.has_limits() {
+    if !tenants.has_limits() {
         return;
     }
     let mut low: Vec<_> =
@@ -152,7 +191,7 @@ fn examine_tenants(tenants: &Tenants, report: &mut HealthReport) {
     low.sort_by_key(|(percent, _)| std::cmp::Reverse(*percent));
     let fullest = low.into_iter().take(TENANT_FINDINGS_MAX);
     let findings = fullest.map(|(_, what)| TENANT_QUOTA_LOW.finding(Warning, what));
-    report.check("the tenants' quotas", findings.chain(dormant));
+    report.check("the tenants' quotas", findings);
 }
 
 /// The share in percent and its description, for a prefix that is close to one of its limits.

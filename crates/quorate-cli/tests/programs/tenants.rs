@@ -3,7 +3,7 @@
 use quorate_test_support::wait_for;
 use rustix::process::Signal;
 
-use crate::process::{Program, ctl, ctl_at_last, free_ports, local_url, text};
+use crate::process::{Program, ctl, ctl_at_last, free_ports, local_url, quorate, text};
 
 fn run(endpoint: &str, line: &str) -> Result<String, String> {
     ctl(endpoint, &line.split(' ').collect::<Vec<_>>())
@@ -77,4 +77,25 @@ fn limits_and_built_in_roles_outlast_a_restart_and_a_restore() {
     assert_refused(at, "--user=ann:pw put /ann/k 3", "database space exceeded");
     run(at, "--user=ops:pw compaction 3").unwrap();
     run(at, "--user=ann:pw put /ann/k 3").unwrap();
+}
+
+#[test]
+fn change_of_a_quota_and_the_doctor_warn_while_the_quotas_are_oversold() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let at = &local_url(port);
+    let _server = Program::server(home.path(), "a", port, "");
+    ctl_at_last(at, &["put", "k", "1"]);
+    let is_oversold = |line: &str| {
+        let done = quorate().args(["ctl", "--endpoints", at]).args(line.split(' ')).output();
+        let done = done.unwrap();
+        let said = String::from_utf8(done.stderr).unwrap();
+        assert!(done.status.success(), "{line}: {said}");
+        said.contains("Warning: Tenants can fill the cluster")
+    };
+    assert!(is_oversold("quota set /red/ --bytes 50GiB") && !is_oversold("quota list"));
+    assert!(ctl_at_last(at, &["doctor"]).contains("[tenant-quotas-oversold"));
+    run(at, "settings set quota-backend-bytes 100GiB").unwrap();
+    assert!(!ctl_at_last(at, &["doctor"]).contains("[tenant-quotas-oversold"));
+    assert!(is_oversold("quota set /blue/ --bytes 1") && !is_oversold("quota remove /blue/"));
 }

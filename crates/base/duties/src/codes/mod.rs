@@ -30,6 +30,7 @@ pub mod process;
 pub mod regions;
 pub mod setup;
 pub mod space;
+pub mod tenants;
 
 /// The codes that one module declares.
 pub type CodeList = &'static [FindingCode];
@@ -41,6 +42,7 @@ pub fn core() -> impl Iterator<Item = &'static FindingCode> {
         lifecycle::ALL,
         regions::ALL,
         space::ALL,
+        tenants::ALL,
         damage::ALL,
         process::ALL,
         setup::ALL,

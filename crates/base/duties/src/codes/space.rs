@@ -17,10 +17,6 @@ crate::finding_codes! {
         "A prefix takes most of its quota. At 100 % its puts are refused; its reads and deletions, and all other prefixes, continue.",
         "`quorate ctl quota list` shows live data and history. Deleting keys makes room for live data at once. With its deleted and overwritten versions, a prefix may take twice its quota, or the quota itself below feature level 8. To free those, run `quorate ctl compaction REVISION` or shorten the retention. `quorate ctl quota set PREFIX` raises the quota.";
 
-    TENANT_LIMITS_DORMANT = "tenant-limits-dormant",
-        "The data was restored from a cluster with quotas, rates or built-in roles. They have no effect below feature level 7, or with --consensus bft.",
-        "Upgrade all members, and run `quorate ctl upgrade finalize 7`. With --consensus bft, restore into a cluster that runs Raft.";
-
     SNAPSHOT_NO_ROOM = "snapshot-no-room",
         "A member needs a snapshot to catch up, and its disk has no room for it. It stays behind, and does not help to commit writes.",
         "Give the disk more space, or make the snapshot smaller with `quorate ctl del` and then `quorate ctl compaction`. The leader offers it again by itself.";

@@ -246,13 +246,32 @@ async fn usage_limits_and_refusals_are_metrics() {
     assert_eq!(of(r#"{prefix="\\\"\\n"}"#).len(), 4, "it is escaped, and has no limits");
 }
 
-/// The code and the text of each finding about tenants.
-fn findings(server: &Memory) -> Vec<String> {
+/// The code and the text of each finding whose code begins with `code`.
+fn findings_of(server: &Memory, metrics: &Metrics, code: &str) -> Vec<String> {
     let mut report = HealthReport::default();
-    examine_key_space(server, &Metrics::default(), None, &mut report);
-    let of_tenants = report.findings.iter().filter(|it| it.code.starts_with("tenant-"));
-    let warnings = of_tenants.inspect(|it| assert_eq!(it.severity, Severity::Warning));
+    examine_key_space(server, metrics, None, &mut report);
+    let wanted = report.findings.iter().filter(|it| it.code.starts_with(code));
+    let warnings = wanted.filter(|it| it.severity == Severity::Warning);
     warnings.map(|it| format!("{}: {}", it.code, it.what)).collect()
+}
+
+fn findings(server: &Memory) -> Vec<String> {
+    let codes = ["tenant-quota-low", "tenant-limits-dormant"];
+    codes.iter().flat_map(|code| findings_of(server, &Metrics::default(), code)).collect()
+}
+
+#[test]
+fn isolation_is_judged_again_after_each_change() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    let metrics = Metrics::default();
+    let found = || findings_of(&server, &metrics, "tenant-").join("\n");
+    assert_eq!(found(), "");
+    as_root(&server, AuthChange::QuotaSet(quota("ann/", 1_000, 0)));
+    assert!(found().ends_with(r#"keys: bob (prefix "bob/")."#), "{}", found());
+    as_root(&server, AuthChange::QuotaSet(quota("bob/", 1_000, 0)));
+    assert_eq!(found(), "");
+    set_rate(&server, BOB, 10, 0);
+    assert!(found().ends_with("no rate: ann."), "{}", found());
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ pub use self::{
     declaration::{DECLARATION_BYTES_MAX, Declaration, Refusal},
     limits::Limits,
     past::Past,
-    reconcile::{reconcile, summary},
+    reconcile::{reconcile, resulting_setup, summary},
     record::{Deployment, RECORD_ROLE, Record},
     tenant::{Tenant, TikvKeys, TikvRights},
 };

@@ -65,6 +65,20 @@ impl Limits {
         }
     }
 
+    /// The quotas, by prefix.
+    pub(crate) fn quotas(&self) -> impl Iterator<Item = Quota> {
+        self.quotas.iter().map(|(prefix, &[bytes_max, keys_max])| Quota {
+            prefix: prefix.clone().into(),
+            bytes_max,
+            keys_max,
+        })
+    }
+
+    /// The users that have a rate.
+    pub(crate) fn rated_users(&self) -> impl Iterator<Item = String> {
+        self.rates.iter().filter(|(_, rate)| **rate != [0; 2]).map(|(user, _)| user.clone())
+    }
+
     /// The deletion of a user takes its rate along.
     pub(crate) fn forget_user(&mut self, name: &str) {
         self.rates.remove(name);

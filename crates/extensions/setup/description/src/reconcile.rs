@@ -1,5 +1,6 @@
 //! The changes that give a cluster's users the declared rights.
 
+use quorate_etcd_isolation::Setup;
 use quorate_etcd_kv::auth::{AuthChange, ROOT, TikvGrant};
 use quorate_etcd_proto::{
     authpb::{self, Permission, permission::Type},
@@ -27,6 +28,31 @@ use crate::{
 /// # Errors
 /// The declaration does not follow the cluster's record, or the cluster cannot take its tenants.
 pub fn reconcile(declared: &Declaration, access: &Access) -> Result<Vec<AuthChange>, Refusal> {
+    plan(declared, access).map(|(changes, _)| changes)
+}
+
+/// The users, roles and limits that the changes of [`reconcile`] leave, for judging the isolation
+/// of the tenants. It has the parts of the cluster that `access` has.
+///
+/// # Errors
+/// Those of [`reconcile`].
+pub fn resulting_setup(declared: &Declaration, access: &Access) -> Result<Setup, Refusal> {
+    let (_, Access { users, roles, limits, .. }) = plan(declared, access)?;
+    let limits = limits.unwrap_or_default();
+    Ok(Setup {
+        has_auth: true,
+        users,
+        roles,
+        quotas: limits.quotas().collect(),
+        rated_users: limits.rated_users().collect(),
+        has_tikv_auth: declared.record.tikv_auth.unwrap_or(limits.tikv_auth),
+        expects_tenants: true,
+        ..Setup::default()
+    })
+}
+
+/// The changes, and the cluster after them.
+fn plan(declared: &Declaration, access: &Access) -> Result<(Vec<AuthChange>, Access), Refusal> {
     let records = declared.predecessors(access)?;
     let record = &records.iter().fold(declared.record.clone(), Record::after);
     check_tenants(record, access)?;
@@ -54,7 +80,7 @@ pub fn reconcile(declared: &Declaration, access: &Access) -> Result<Vec<AuthChan
     // Last, so that TiKV's clients have their rights by then.
     let is_on = access.limits.as_ref().map(|it| it.tikv_auth);
     plan.changes.extend(record.tikv_auth.filter(|it| Some(*it) != is_on).map(AuthChange::TikvAuth));
-    Ok(plan.changes)
+    Ok((plan.changes, plan.access))
 }
 
 /// A change of [`reconcile`] as one line for the operator, without the text of a record.

@@ -212,7 +212,9 @@ fn tenants_come_into_force_while_serving_and_in_a_restore() {
     describe("{app: {quota-keys: 1, requests-per-second: 900}, ops: {roles: [builtin:backup]}}");
     ctl(home, "quota set /hand/ --keys 7").unwrap();
     take_steps(home, "").unwrap();
-    assert!(!run(home, "init prod").unwrap().contains("quorate ctl"));
+    let said = run(home, "init prod").unwrap();
+    assert!(said.contains("warning: These users can fill the cluster"), "{said}");
+    assert!(said.lines().all(|it| it.starts_with("warning:") || !it.contains("quorate ctl")));
     let by = |user: &str, line: &str| {
         let files = format!("prod/clients/{user}/tls");
         ctl(home, &format!("--cert={files}.crt --key={files}.key {line}"))

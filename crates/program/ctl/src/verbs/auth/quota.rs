@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::{ArgGroup, Subcommand};
 use prost::Message;
 use quorate_cli_common::{CliError, flags::sizes, output};
+use quorate_duties::{HealthFinding, Severity, codes};
 use quorate_etcd_proto::inspect::{
     Quota, QuotaUsage, Rate, RateUsage, TenantChange, TenantsRequest, TenantsResponse,
     tenant_change::Change,
@@ -13,7 +14,7 @@ use serde::Serialize;
 
 use crate::{
     args::bytes,
-    client::{channel::Channel, rpc::NO_TIMEOUT, session::Session},
+    client::{channel::Channel, health, rpc::NO_TIMEOUT, session::Session},
     print::{Answer, Lines, Table, json, shown_text, units::size},
 };
 
@@ -57,6 +58,7 @@ pub(crate) enum QuotaVerb {
 pub(crate) async fn run(session: &Session, verb: QuotaVerb) -> Result<(), CliError> {
     let channel = session.connect().await?;
     let before = channel.unary(&TenantsRequest::default()).await?;
+    let is_change = !matches!(verb, QuotaVerb::List);
     let after = match verb {
         QuotaVerb::List => before,
         QuotaVerb::Set { prefix, bytes: bytes_max, keys } => {
@@ -89,7 +91,26 @@ pub(crate) async fn run(session: &Session, verb: QuotaVerb) -> Result<(), CliErr
             TenantsResponse { quotas: Vec::new(), ..after }
         }
     };
+    if is_change {
+        warn_of_isolation(&channel).await;
+    }
     session.show(&after)
+}
+
+/// Prints the doctor's findings about the isolation of tenants. The change has been made, so a
+/// member without a report is no error.
+async fn warn_of_isolation(channel: &Channel) {
+    let Ok((process, _)) = health::report(channel, None).await else {
+        output::complain("Warning: the limits were not examined: run `quorate ctl doctor`");
+        return;
+    };
+    for HealthFinding { code, severity, what, remedy } in process.health.findings {
+        if codes::tenants::ALL.iter().any(|known| known.name == code) {
+            let label = if severity == Severity::Note { "Note" } else { "Warning" };
+            output::complain(format_args!("{label}: {what} [{code}]"));
+            output::complain(format_args!("  {remedy}"));
+        }
+    }
 }
 
 /// Makes a change. The first quota of a prefix takes as long as its keys are many.

@@ -14,6 +14,7 @@ mod contents;
 mod contradictions;
 mod description;
 mod drill;
+mod isolation;
 mod keys;
 mod probe;
 mod repository;
@@ -256,6 +257,10 @@ fn update_by(
 fn report(directory: &Path, situation: &Situation<'_>, changed: &[String]) -> String {
     if situation.next.wanted.hosts.len() < 3 && !situation.is_drill {
         output::complain("warning: a cluster of fewer than three members survives no failure");
+    }
+    // Not in the script, where the commands of the remedies would pass for steps.
+    for risk in isolation::warnings(directory, situation) {
+        output::complain(format_args!("warning: {risk}"));
     }
     let script =
         steps::script(directory.to_string_lossy().trim_end_matches('/'), situation, changed);

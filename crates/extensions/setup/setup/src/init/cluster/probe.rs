@@ -12,7 +12,7 @@ use quorate_dial::{
 use quorate_etcd_client::{Unary, cause};
 use quorate_etcd_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
-    AuthUserListRequest, Member, MemberListRequest,
+    AuthUserListRequest, Member, MemberListRequest, StatusRequest,
 };
 use quorate_etcd_proto::inspect::TenantsRequest;
 use quorate_keys::pki::last_certificate;
@@ -48,6 +48,8 @@ pub(super) struct Cluster {
     pub(super) id: u64,
     pub(super) members: Vec<Member>,
     pub(super) access: Access,
+    /// Its quota, which a setting may have changed; `None` if the member does not tell.
+    pub(super) quota_bytes: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +97,9 @@ pub(super) fn observe(directory: &Path, before: &Written, next: &Written) -> Res
                     .await
                     .context("read the cluster's users as root; try again")?;
                 let id = listed.header.map_or(0, |it| it.cluster_id);
-                cluster = Some(Cluster { id, members: listed.members, access });
+                let status = call(&channel, StatusRequest {}).await.ok();
+                let quota_bytes = status.and_then(|it| it.db_size_quota.try_into().ok());
+                cluster = Some(Cluster { id, members: listed.members, access, quota_bytes });
                 break;
             }
         }

@@ -47,7 +47,7 @@ fn running(text: &str) -> Observation {
         ));
     }
     let access = Access { is_enabled: true, ..Access::default() };
-    Observation { cluster: Some(Cluster { id: 9, members, access }), ..seen }
+    Observation { cluster: Some(Cluster { id: 9, members, access, quota_bytes: None }), ..seen }
 }
 
 fn with_cas(mut seen: Observation, shows: u64, accepts: u64) -> Observation {

@@ -24,6 +24,15 @@ fn recording(declared: &Declaration) -> Observation {
 
 /// The warnings of a run that changes no file.
 fn warnings(prod: &Directory, act: &Act, seen: &Observation) -> String {
+    in_situation(prod, act, seen, |it| steps::script("prod", it, &[]).warnings)
+}
+
+pub(super) fn in_situation(
+    prod: &Directory,
+    act: &Act,
+    seen: &Observation,
+    lines: impl FnOnce(&Situation<'_>) -> Vec<String>,
+) -> String {
     let Opened { before, next, .. } = open(&prod.path, act).unwrap();
     let declared = &Changes::read(&prod.path).unwrap().declare(&prod.path, &next).unwrap();
     let situation = Situation {
@@ -35,7 +44,7 @@ fn warnings(prod: &Directory, act: &Act, seen: &Observation) -> String {
         is_bootstrapped: true,
         is_drill: false,
     };
-    steps::script("prod", &situation, &[]).warnings.join("\n")
+    lines(&situation).join("\n")
 }
 
 #[test]

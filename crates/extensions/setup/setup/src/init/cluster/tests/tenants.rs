@@ -46,6 +46,35 @@ tenants:
 }
 
 #[test]
+fn tenants_that_can_stop_or_read_each_other_are_warned_of() {
+    let prod = Directory::new("a", Mode::Tikv);
+    prod.edit(|_| {}).replace(
+        DESCRIPTION,
+        "users: []",
+        "users: [t1=/t1, t10=/t10]\ntikv-auth: true\n\
+         tenants: {t10: {quota-bytes: 5GiB, requests-per-second: 9}}",
+    );
+    let warnings = |act: &Act, seen: &Observation| {
+        record::in_situation(&prod, act, seen, |it| isolation::warnings(&prod.path, it))
+    };
+    let said = warnings(&Act::Update, &with_limits("a"));
+    assert_eq!(warnings(&Act::Update, &Observation::default()), said);
+    assert_eq!(warnings(&restore("/srv/x.db", ""), &Observation::default()), "");
+    for words in [
+        r#"t1 (prefix "/t1") can read and write keys of t10 (prefix "/t10")"#,
+        "10240 MiB, and quota-backend-bytes is 8192 MiB",
+        r#"all their keys: t1 (prefix "/t1")."#,
+        "have no rate: t1.",
+        "no quota counts TiKV's keys",
+    ] {
+        assert_has(&said, words);
+    }
+    let mut larger = with_limits("a");
+    larger.cluster.as_mut().unwrap().quota_bytes = Some(10 << 30);
+    assert!(!warnings(&Act::Update, &larger).contains("quota-backend-bytes"));
+}
+
+#[test]
 fn mistakes_in_tenants_are_named() {
     let prod = Directory::new("a", Mode::Tikv);
     for (tenants, words) in [
