@@ -167,3 +167,42 @@ fn tenant_with_a_rate_splits_its_keys_into_at_most_1024_regions() {
     assert!(may_split(tenant(), 2_000));
     assert!(may_split(ClientRights { duties: vec![Duty::Maintenance], ..rated() }, 2_000));
 }
+
+#[test]
+fn tenant_splits_and_scatters_only_regions_with_a_bound_of_its_own() {
+    let mut cluster = Cluster::new(1, 1);
+    cluster.timestamp(1);
+    let bounds = ["r", "s", "t5", "v"].map(boundary);
+    cluster.run(cluster.core(1).split(&bounds)).unwrap();
+    cluster.until("the regions", |it| it.table(1).is_some_and(|all| all.len() > 4));
+    let may = |request: &dyn Guarded| request.permit(&tenant(), &cluster.running[&1].agent).is_ok();
+    let table = cluster.table(1).unwrap();
+    let id = |start: &Bytes| table.iter().find(|it| it.region.start == start).unwrap().region.id.0;
+    let one = |start| may(&pdpb::ScatterRegionRequest { region_id: id(start), ..<_>::default() });
+    assert_eq!(bounds.each_ref().map(one), [false, true, true, false]);
+    for (starts, is_own) in [(&bounds[1..3], true), (&bounds[1..], false)] {
+        let regions_id = starts.iter().map(id).collect();
+        assert_eq!(may(&pdpb::ScatterRegionRequest { regions_id, ..<_>::default() }), is_own);
+    }
+    for (key, is_own) in [("t1", true), ("u", false)] {
+        let keys = || vec![boundary("t0"), boundary(key)];
+        let split = pdpb::SplitRegionsRequest { split_keys: keys(), ..<_>::default() };
+        let both = pdpb::SplitAndScatterRegionsRequest { split_keys: keys(), ..<_>::default() };
+        assert_eq!([may(&split), may(&both)], [is_own; 2]);
+    }
+}
+
+#[test]
+fn service_safe_points_need_the_role_that_fits_their_name() {
+    let cluster = Cluster::new(1, 1);
+    let may = |duty, name: &'static str| {
+        let rights = ClientRights { duties: vec![duty], ..tenant() };
+        let request =
+            pdpb::UpdateServiceGcSafePointRequest { service_id: name.into(), ..<_>::default() };
+        request.permit(&rights, &cluster.running[&1].agent).is_ok()
+    };
+    let names = |duty| ["job", "gc_worker", "quorate-archive"].map(|name| may(duty, name));
+    assert_eq!(names(Duty::Monitoring), [false; 3]);
+    assert_eq!(names(Duty::Maintenance), [true, true, false]);
+    assert_eq!(names(Duty::Backup), [true, false, true]);
+}
