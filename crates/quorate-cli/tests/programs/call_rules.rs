@@ -234,7 +234,10 @@ async fn walk_permissions_and_rates(url: &str) {
     let is_open = |it: &Method| !needs_role(&Call::from(*it.spec())) && !it.is_request_stream();
     let open = || Method::ALL.iter().copied().filter(is_open);
     assert_eq!(root.ask(Method::TenantsChange, &rate_of_app(0, 1)).await, "");
-    // This put is denied, and uses up the bytes of hours.
+    for line in ["role add own", "role grant-permission own write k --prefix", "user grant-role app own"] {
+        run(url, &format!("--user=root:secret {line}"));
+    }
+    // This put uses up the bytes of hours.
     assert_ne!(app.ask(Method::Put, &"k".repeat(10_000)).await, TOO_MANY);
     for method in open() {
         let is_refused = app.ask(method, &()).await == TOO_MANY;
