@@ -234,7 +234,9 @@ async fn walk_permissions_and_rates(url: &str) {
     let is_open = |it: &Method| !needs_role(&Call::from(*it.spec())) && !it.is_request_stream();
     let open = || Method::ALL.iter().copied().filter(is_open);
     assert_eq!(root.ask(Method::TenantsChange, &rate_of_app(0, 1)).await, "");
-    for line in ["role add own", "role grant-permission own write k --prefix", "user grant-role app own"] {
+    for line in
+        ["role add own", "role grant-permission own write k --prefix", "user grant-role app own"]
+    {
         run(url, &format!("--user=root:secret {line}"));
     }
     // This put uses up the bytes of hours.
