@@ -48,7 +48,8 @@ const NOT_ADMITTED: u64 = 2;
 #[derive(Debug)]
 pub(super) struct ConnectionSlots {
     table: Mutex<Table>,
-    closed: Notify,
+    /// Tells the listeners that a connection has closed, or has begun to wait and may be closed.
+    changed: Notify,
 }
 
 /// The slot of one connection, or its place as a guest, until it is dropped.
@@ -77,14 +78,14 @@ struct SlotState {
 impl ConnectionSlots {
     pub(super) fn new(transport: &Arc<ClientTransport>) -> Arc<Self> {
         let table = Mutex::new(Table::new(Arc::clone(transport)));
-        Arc::new(Self { table, closed: Notify::new() })
+        Arc::new(Self { table, changed: Notify::new() })
     }
 
     /// Waits until there is room for a connection that was just accepted. `None`: its address has
     /// too many.
     pub(super) async fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<ConnectionSlot> {
         loop {
-            let closed = self.closed.notified();
+            let changed = self.changed.notified();
             let arrival = self.table.lock().arrive(address, Instant::now());
             match arrival {
                 Arrival::Taken(id, state) => {
@@ -92,7 +93,7 @@ impl ConnectionSlots {
                 }
                 Arrival::Refused => return None,
                 // Time alone can make room too, when a connection's grace ends.
-                Arrival::Waits => drop(timeout(GRACE / 4, closed).await),
+                Arrival::Waits => drop(timeout(GRACE / 4, changed).await),
             }
         }
     }
@@ -127,6 +128,9 @@ impl ConnectionSlot {
         table.request(self.id, Instant::now());
         let mut is_admitted = self.state.is_admitted.subscribe();
         let must_wait = !*is_admitted.borrow();
+        if must_wait {
+            self.slots.changed.notify_waiters();
+        }
         must_wait.then_some(async move {
             if is_admitted.wait_for(|it| *it).await.is_err() {
                 pending::<()>().await;
@@ -173,7 +177,7 @@ impl ConnectionSlot {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.slots.table.lock().close(self.id);
-        self.slots.closed.notify_waiters();
+        self.slots.changed.notify_waiters();
     }
 }
 

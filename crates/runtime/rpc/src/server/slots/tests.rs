@@ -235,6 +235,24 @@ async fn new_guests_keep_their_grace_at_a_server_that_has_long_been_full() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn listener_goes_on_as_soon_as_a_guest_waits_and_is_closed() {
+    let port = Port::new(1, 0, false);
+    let _holder = port.busy("red");
+    let first = port.probe();
+    advance(GRACE).await;
+    let mut guests: Vec<_> = (1..GUESTS_MAX).map(|_| port.probe()).collect();
+    drop(first);
+    guests.push(port.probe());
+    let mut arrival = Box::pin(port.slots.take(None));
+    assert!(arrival.as_mut().now_or_never().is_none());
+    assert!(!guests[3].ask("red"));
+    assert!(arrival.as_mut().now_or_never().is_none());
+    assert_eq!(evicted(&guests), [3]);
+    guests.remove(3);
+    assert!(arrival.now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_burst_gets_its_grace() {
     let port = Port::new(1, 0, false);
     let _holder = port.busy("red");
