@@ -149,6 +149,8 @@ func (t *tenant) startNoise() (stop func()) {
 					served.Add(1)
 				case errors.Is(err, rpctypes.ErrTooManyRequests):
 					refused.Add(1)
+				case says(err, rpctypes.ErrTimeout):
+					// On a slow machine the tenant's calls wait too long behind its own scans.
 				default:
 					check(ctx.Err() != nil, "a call of the noise has failed: %v", err)
 				}

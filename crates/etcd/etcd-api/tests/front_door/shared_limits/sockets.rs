@@ -110,6 +110,42 @@ pub(super) async fn address_connections() {
     of_leaks(limits, "quorate_client_connections_refused_total").await;
 }
 
+#[tokio::test]
+async fn leak_loses_its_idle_connections_and_keeps_its_watch() {
+    let home = home(Limits { connections_max: 32, ..<_>::default() });
+    let token = token(home.channel().await, ANN).await;
+    let mut events = watching(&home, ANN, &token, 1).await.unwrap();
+    let mut leaked = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let channel = home.channel().await;
+        KvClient::new(channel.clone()).put(with_token(&token, put(ANN))).await.unwrap();
+        leaked.push(channel);
+    }
+    assert!(!events.message().await.unwrap().unwrap().events.is_empty());
+    let _leaked_http1 = [(); CONNECTIONS].map(|()| {
+        let mut socket = TcpStream::connect(home.address).unwrap();
+        socket.write_all(b"GET /version HTTP/1.1\r\n\r\n").unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        socket
+    });
+}
+
+#[tokio::test]
+async fn tenant_beyond_its_share_is_told_why_its_connection_ends() {
+    let home = home(Limits { connections_max: 4, ..<_>::default() });
+    let token = token(home.channel().await, ANN).await;
+    let mut kept = Vec::new();
+    while let Ok(events) = watching(&home, ANN, &token, 1).await {
+        kept.push(events);
+        assert!(kept.len() <= 2);
+    }
+    let mut beyond = Connection::open(home.address);
+    let head = raw::call(Method::Put.path(), "x", &[("token", &token)]);
+    beyond.send(&frame(HEADERS, END_HEADERS, 1, &head));
+    let end = beyond.end_of(1);
+    assert!(matches!(&end, End::GoAway(why) if why.contains("too many connections")), "{end:?}");
+}
+
 /// Each of the other users' connections is larger than any of the filler's.
 pub(super) async fn client_bytes() {
     let home = home(Limits { client_bytes_max: 1 << 20, ..<_>::default() });

@@ -445,3 +445,31 @@ impl Group {
         self.ids.values().max_by_key(|ids| ids.len())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ClientInfo;
+
+    #[test]
+    fn warning_names_the_user_that_a_connection_is_charged_to() {
+        let transport = Arc::<ClientTransport>::default();
+        let name = |common_name: Option<&str>, tokens: &[&str]| {
+            let mut table = Table::new(Arc::clone(&transport));
+            table.arrive(None, Instant::now());
+            let common_name = common_name.map(Arc::from);
+            let connection = transport.connect(ClientInfo { common_name, ..<_>::default() });
+            for user in tokens {
+                let principal = Principal::user(user, false);
+                connection.owner.note_token(Some(principal));
+                connection.activity.note_user(user, principal);
+            }
+            table.charge(0, &connection);
+            table.entries[&0].user().map(String::from)
+        };
+        assert_eq!(name(Some("proxy"), &[]).unwrap(), "proxy");
+        assert_eq!(name(Some("proxy"), &["red"]).unwrap(), "red");
+        assert_eq!(name(Some("proxy"), &["red", "blue"]).unwrap(), "proxy");
+        assert_eq!(name(None, &["red", "blue"]), None);
+    }
+}

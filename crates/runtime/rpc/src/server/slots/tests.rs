@@ -274,7 +274,9 @@ async fn full_address_refuses_or_among_tenants_closes_a_connection_of_its_larges
         assert!(port.silent([10, 0, 0, 2]).is_some());
         assert_eq!(port.transport.metrics.connections_refused.get(), 1);
         clients.pop();
-        assert!(port.silent(HOST).is_some() && !clients[0].slot.is_evicted());
+        let third = port.silent(HOST);
+        assert!(third.is_some() && !clients[0].slot.is_evicted());
         assert_eq!(port.transport.metrics.connections_refused.get(), 1);
+        assert_eq!(port.silent(HOST).is_some(), is_divided, "the others still count");
     }
 }
