@@ -88,7 +88,8 @@ fn open_front(store: &JoinedStore, traces: Option<&Traces>) -> anyhow::Result<Ru
         ..CallReporting::default()
     };
     let metrics = store.process().metrics.transport.clone();
-    let transport = Arc::new(ClientTransport::new(limits, reporting, metrics));
+    let transport =
+        Arc::new(ClientTransport::divided_by(store.division(), limits, reporting, metrics));
     let listen = ListenConfig {
         listen: config.listen_client.clone(),
         listen_http: config.listen_client_http.clone(),

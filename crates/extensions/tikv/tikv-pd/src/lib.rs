@@ -19,6 +19,7 @@ mod config;
 mod error;
 mod rights;
 mod service;
+mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -39,3 +40,4 @@ pub use service::routes::{ROUTES, RouteSpec};
 pub use service::{
     PdAccessCheck, keyspaces::keyspace_meta, pd_service, pd_service_spec, peer_meta, region_meta,
 };
+pub use shares::{ABOVE_SHARE, StoreShares};

@@ -12,6 +12,7 @@ mod write;
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use quorate_rpc::admission::Permit;
 use quorate_tikv_proto::deadlock::WaitForEntry;
 use quorate_tikv_region::RegionId;
 use quorate_tikv_store::{RegionError, RegionRoute, RegionView};
@@ -42,7 +43,8 @@ struct Leadership {
 struct LeaderState {
     manager: ConcurrencyManager,
     /// A waiter is woken by a value, and expires by the drop of its sender.
-    lock_waits: LockWaitQueue<oneshot::Sender<()>>,
+    /// Each waiter has its principal's place, also once its client has given up.
+    lock_waits: LockWaitQueue<(oneshot::Sender<()>, Option<Permit>)>,
     /// Reads that wait for a prewrite in flight. They are woken by the drop of their senders.
     blocked_reads: Vec<oneshot::Sender<()>>,
 }

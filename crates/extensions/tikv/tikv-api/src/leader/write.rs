@@ -198,13 +198,14 @@ impl TikvStore {
                 if let Some(wait) = &mut reply.blocked {
                     wait.tag = tag;
                 }
-                for (_, waiter) in state.lock_waits.wake(&reply.released) {
+                for (_, (waiter, _place)) in state.lock_waits.wake(&reply.released) {
                     let _ = waiter.send(());
                 }
                 let wake_up = reply.blocked.clone().and_then(|wait| {
+                    let place = permit.lock_wait().ok()?;
                     let (waiter, wake_up) = oneshot::channel();
                     let deadline_ms = began_ms + wait.timeout_ms;
-                    state.lock_waits.push(wait, deadline_ms, waiter).ok().map(|()| wake_up)
+                    state.lock_waits.push(wait, deadline_ms, (waiter, place)).ok().map(|()| wake_up)
                 });
                 let charge = permit.applied(&reply);
                 (reply, wake_up, charge)

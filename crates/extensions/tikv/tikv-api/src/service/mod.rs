@@ -32,7 +32,10 @@ use quorate_tikv_proto::kvrpcpb::{
 };
 use quorate_tikv_txn::{KvMethod, KvResponse};
 
-use crate::{TikvStore, UnknownOutcome, budget::ClientBudget};
+use crate::{
+    TikvStore, UnknownOutcome,
+    budget::{ClientBudget, SharedLimits},
+};
 
 /// The largest request. Well above the largest entry, so that an oversized write gets TiKV's error,
 /// and a batch of several large ones does not end its stream.
@@ -99,13 +102,19 @@ static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
 
 /// TiKV's service for the client port. It holds each request to the rights that `access` gives.
 pub fn tikv_service(store: Arc<TikvStore>, access: Arc<dyn StoreAccess>) -> Arc<dyn Service> {
-    Arc::new(TikvService { store, access, feedbacks: AtomicU64::new(0) })
+    Arc::new(TikvService {
+        store,
+        access,
+        limits: SharedLimits::new(),
+        feedbacks: AtomicU64::new(0),
+    })
 }
 
 #[derive(Debug)]
 struct TikvService {
     store: Arc<TikvStore>,
     access: Arc<dyn StoreAccess>,
+    limits: SharedLimits,
     feedbacks: AtomicU64,
 }
 

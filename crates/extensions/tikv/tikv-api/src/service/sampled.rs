@@ -8,7 +8,7 @@ use quorate_calls::Rate;
 use quorate_rpc::{
     ClientConnection, ClientInfo, Code, activity::RefusalKind, sampling::SampledApi,
 };
-use quorate_tikv_pd::{ABOVE_RATE, ClientRights, LoadRates};
+use quorate_tikv_pd::{ABOVE_RATE, ClientRights, LoadRates, StoreShares};
 use quorate_tikv_proto::{errorpb, kvrpcpb as pb};
 use quorate_tikv_region::RegionId;
 use quorate_tikv_txn::{KvRequest, KvResponse};
@@ -25,7 +25,7 @@ use crate::{UnknownOutcome, budget::ClientBudget, errors::busy};
 enum Denial {
     /// Its user lacks a right.
     Forbidden(String),
-    /// Its user is above its rate, or this store cannot know the user's rights now.
+    /// Its user is above its rate or its share, or this store cannot know the user's rights now.
     Later(String),
 }
 
@@ -80,8 +80,16 @@ impl TikvService {
         timed.may_wait = matches!(request, KvRequest::PessimisticLock(_));
         let region = RegionId(request.context().map_or(0, |context| context.region_id));
         let mut audited = AuditedDeletion::of(connection, &request);
-        let rights = match self.admit(&connection.info, &request, request_bytes).await {
-            Ok(rights) => rights,
+        let admitted =
+            match self.limits.admit(StoreShares::claimant(connection), request_bytes, budget) {
+                Ok(budget) => {
+                    let rights = self.admit(&connection.info, &request, request_bytes).await;
+                    rights.map(|rights| (rights, budget))
+                }
+                Err(why) => Err(Denial::Later(why.to_owned())),
+            };
+        let (rights, budget) = match admitted {
+            Ok(admitted) => admitted,
             Err(denial) => {
                 let (kind, why, response) = match &denial {
                     Denial::Forbidden(why) => (RefusalKind::Denied, why, method.refusal(why)),
@@ -103,10 +111,10 @@ impl TikvService {
         let response = match rights.as_ref().filter(|rights| confined::is_needed(rights, &request))
         {
             Some(rights) => {
-                let confined = Confined { store: &self.store, rights, budget: Some(budget) };
+                let confined = Confined { store: &self.store, rights, budget: Some(&budget) };
                 Box::pin(confined.execute(request)).await
             }
-            None => self.store.execute_within(request, Some(budget)).await,
+            None => self.store.execute_within(request, Some(&budget)).await,
         };
         if let Some(audited) = &mut audited {
             audited.end(response.as_ref().ok());

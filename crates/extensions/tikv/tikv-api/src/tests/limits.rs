@@ -1,6 +1,11 @@
 //! Each limit of TiKV's API on a store, reached.
 
-use std::{fmt, pin::pin, sync::Arc};
+use std::{
+    fmt,
+    net::{Ipv4Addr, SocketAddr},
+    pin::pin,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::join};
@@ -25,6 +30,7 @@ use quorate_tikv_proto::{
     tikvpb::{
         BatchCommandsEmptyRequest, BatchCommandsRequest, BatchCommandsResponse,
         batch_commands_request::{Request, request::Cmd},
+        batch_commands_response::response::Cmd as Answer,
     },
 };
 use quorate_tikv_region::codec;
@@ -220,19 +226,34 @@ impl quorate_tikv_pd::StoreAccess for OpenAccess {
 /// Serves the first store on a socket. The cluster is paused meanwhile, so no request that needs
 /// the store is answered.
 fn over_grpc(cluster: &Cluster, test: impl AsyncFnOnce(SendRequest<Bytes>)) {
+    over_transport(cluster, &Arc::default(), async |address| {
+        test(connect(address, Ipv4Addr::LOCALHOST).await).await;
+    });
+}
+
+fn over_transport(
+    cluster: &Cluster,
+    transport: &Arc<ClientTransport>,
+    test: impl AsyncFnOnce(SocketAddr),
+) {
     let service =
         tikv_service(second_service(cluster, TikvConfig::default()), Arc::new(OpenAccess));
     let listen = vec!["127.0.0.1:0".parse().unwrap()];
     let config = ListenConfig { listen, threads: 1, ..ListenConfig::default() };
-    let running = serve(&Arc::new(ClientTransport::default()), vec![service], &config).unwrap();
+    let running = serve(transport, vec![service], &config).unwrap();
     let ListenAddress::Tcp(address) = running.addresses()[0] else { panic!("not TCP") };
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let socket = tokio::net::TcpStream::connect(address).await.unwrap();
-        let (client, connection) = h2::client::handshake(socket).await.unwrap();
-        tokio::spawn(connection);
-        test(client).await;
-    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(test(address));
     running.stop();
+}
+
+async fn connect(address: SocketAddr, from: Ipv4Addr) -> SendRequest<Bytes> {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind((from, 0).into()).unwrap();
+    let socket = socket.connect(address).await.unwrap();
+    let (client, connection) = h2::client::handshake(socket).await.unwrap();
+    tokio::spawn(connection);
+    client
 }
 
 async fn open(client: &SendRequest<Bytes>, method: &str) -> (ResponseFuture, SendStream<Bytes>) {
@@ -293,6 +314,43 @@ fn batch_stream_is_not_read_while_4096_requests_are_open() {
                 response.await.unwrap();
             }
             assert!(responses.data().now_or_never().is_none());
+        });
+    });
+}
+
+#[test]
+fn principal_with_its_share_of_a_stores_requests_keeps_no_other_out() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let context = Some(context_of(&client.look_up(&key("a")).await.0));
+        let get = Cmd::RawGet(RawGetRequest { context, key: key("a"), ..Default::default() });
+        // An admitted request for no region is answered at once.
+        let probe = Cmd::RawGet(RawGetRequest::default());
+        let transport = Arc::new(ClientTransport::default());
+        transport.division().set(true);
+        over_transport(cluster, &transport, async |address| {
+            let mut streams = Vec::new();
+            // Whether the probe is refused, after `gets` that stay open, on a new connection.
+            let mut is_busy = async |host, gets| {
+                let client = connect(address, Ipv4Addr::new(127, 0, 0, host)).await;
+                let (response, mut requests) = open(&client, "BatchCommands").await;
+                let mut batch = BatchCommandsRequest::default();
+                batch.requests.resize(gets, Request { cmd: Some(get.clone()) });
+                batch.requests.push(Request { cmd: Some(probe.clone()) });
+                batch.request_ids.resize(gets + 1, 1);
+                let message = [prefix(batch.encoded_len()), batch.encode_to_vec()].concat();
+                requests.send_data(message.into(), false).unwrap();
+                let mut responses = response.await.unwrap().into_body();
+                let first = responses.data().await.unwrap().unwrap().slice(PREFIX_BYTES..);
+                let answer = BatchCommandsResponse::decode(first).unwrap().responses.remove(0);
+                streams.push((requests, responses));
+                let Some(Answer::RawGet(answer)) = answer.cmd else { panic!("{answer:?}") };
+                answer.region_error.is_some_and(|it| it.server_is_busy.is_some())
+            };
+            for _ in 0..4 {
+                assert!(!is_busy(1, 2_030).await);
+            }
+            assert!(is_busy(1, 100).await);
+            assert!(!is_busy(2, 100).await);
         });
     });
 }

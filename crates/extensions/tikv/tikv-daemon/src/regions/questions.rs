@@ -113,6 +113,9 @@ pub(super) struct ClusterView {
     /// The revision of the users and roles; 0 from a member that does not send them.
     #[prost(uint64, tag = "6")]
     pub(super) auth_revision: u64,
+    /// Whether the cluster has a quota or a rate.
+    #[prost(bool, tag = "7")]
+    pub(super) has_limits: bool,
 }
 
 /// An answer on the wire.

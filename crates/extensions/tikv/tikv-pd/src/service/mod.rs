@@ -9,6 +9,7 @@ pub(crate) mod bounds;
 pub(crate) mod cluster;
 pub(crate) mod gc_state;
 pub(crate) mod http;
+mod in_flight;
 mod json;
 pub(crate) mod keyspaces;
 mod locality;
@@ -25,7 +26,7 @@ pub(crate) mod tso;
 
 use std::sync::Arc;
 
-use ::http::{Request, Response};
+use ::http::{Request, Response, StatusCode};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use quorate_calls::store_rules;
@@ -39,17 +40,18 @@ use quorate_tikv_proto::{
     pdpb::{self, ErrorType, RequestHeader, ResponseHeader},
 };
 
+use self::in_flight::CallsInFlight;
 pub use self::{
     meta::{peer_meta, region_meta},
     request::PdAccessCheck,
 };
-use crate::{PdAgent, PdError, StoreAccess, agent::Core};
+use crate::{ABOVE_SHARE, PdAgent, PdError, StoreAccess, agent::Core};
 
 const QUERY_REGION: &str = "/pdpb.PD/QueryRegion";
 
 /// `pdpb.PD`, `keyspacepb.Keyspace`, `meta_storagepb.MetaStorage` and the HTTP routes under `/pd/`.
 pub fn pd_service(agent: Arc<PdAgent>, access: Arc<dyn StoreAccess>) -> Arc<dyn Service> {
-    Arc::new(PdService { agent, access, views: Mutex::default() })
+    Arc::new(PdService { agent, access, views: Mutex::default(), calls: CallsInFlight::new() })
 }
 
 /// The methods of [`pd_service`], for a server that listens before its store is open.
@@ -75,6 +77,7 @@ struct PdService {
     agent: Arc<PdAgent>,
     access: Arc<dyn StoreAccess>,
     views: Mutex<bounds::ClientViews>,
+    calls: CallsInFlight,
 }
 
 impl PdService {
@@ -114,6 +117,7 @@ macro_rules! unary_methods {
             match call.method().path {
                 $($path => {
                     let request = agent.checked_request(call).await?;
+                    let _share = service.calls.admit(call.connection())?;
                     permit!($permission, service, call, $handler, request);
                     $(let $view = service.view(call);)?
                     Ok(CallReply::message(&$handler(&agent.core, $(&$view,)? request).await?))
@@ -181,12 +185,20 @@ impl Service for PdService {
                     view.note_timestamp(&service.agent.core);
                     permissions::charge_timestamps(&*service.access, &connection.info, request)
                 });
-                return Ok(CallReply::stream(tso::stream(Arc::clone(core), requests)));
+                let core = Arc::clone(core);
+                let answer = move |requests| tso::stream(core, requests);
+                let connection = Arc::clone(call.connection());
+                let responses = self.calls.clone().admit_stream(connection, requests, answer);
+                return Ok(CallReply::stream(responses));
             }
             if call.method().path == QUERY_REGION {
                 let view = self.view(&call);
                 let requests = Arc::clone(&self.agent).checked_requests(&mut call);
-                return Ok(CallReply::stream(regions::queries(Arc::clone(core), view, requests)));
+                let core = Arc::clone(core);
+                let answer = move |requests| regions::queries(core, view, requests);
+                let connection = Arc::clone(call.connection());
+                let responses = self.calls.clone().admit_stream(connection, requests, answer);
+                return Ok(CallReply::stream(responses));
             }
             unary(&self, &mut call).await
         })
@@ -194,10 +206,18 @@ impl Service for PdService {
 
     fn http(
         self: Arc<Self>,
-        _: Arc<ClientConnection>,
+        connection: Arc<ClientConnection>,
         request: Request<RequestBody>,
     ) -> HttpFuture {
-        Box::pin(async move { self.agent.serve_http(request).await })
+        Box::pin(async move {
+            let Ok(_share) = self.calls.admit(&connection) else {
+                let body = ReplyBody::Plain(format!("{ABOVE_SHARE}\n").into());
+                let mut refusal = Response::new(body);
+                *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+                return refusal;
+            };
+            self.agent.serve_http(request).await
+        })
     }
 
     fn is_blocking_http(&self, path: &str) -> bool {

@@ -12,6 +12,7 @@ use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::dial_address;
 use quorate_net::store_node;
 use quorate_raft::NodeId;
+use quorate_rpc::admission::Division;
 use quorate_sorted::SharedSort;
 use quorate_tasks::Moment;
 use quorate_tikv_region::StoreId;
@@ -65,6 +66,8 @@ pub(super) struct Follower {
     view: RwLock<Option<(Arc<ClusterView>, Moment)>>,
     /// The last users. They are never older than the view, unless that has authentication off.
     policy: RwLock<Arc<Policy>>,
+    /// Follows the last view.
+    pub(super) division: Division,
     hurried: Notify,
     ports: Ports,
     /// Called when the store begins to serve.
@@ -86,6 +89,7 @@ impl Follower {
             question,
             view: RwLock::default(),
             policy: RwLock::new(Arc::new(Policy::before_tenants())),
+            division: Division::default(),
             hurried: Notify::new(),
             ports,
             on_open,
@@ -251,6 +255,7 @@ impl Follower {
             tls.retain_members(|id| view.members.iter().any(|member| member.id == id));
             tls.learn_members(view.members.iter().map(|member| (member.id, member.name.as_str())));
         }
+        self.division.set(view.has_limits);
         let view = Arc::new(view);
         *self.view.write() = Some((Arc::clone(&view), asked_at));
         Ok(view)

@@ -23,7 +23,7 @@ use quorate_host::dial_address;
 use quorate_net::{PeerEvent, is_store_node, store_node};
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
-use quorate_rpc::{Service, server::ListenAddress};
+use quorate_rpc::{Service, admission::Division, server::ListenAddress};
 use quorate_tasks::Task;
 use quorate_tikv_lifecycle::{FoundStore, JoinedStart, USE_ANYWAY_FILE, joined_start};
 
@@ -101,6 +101,11 @@ impl JoinedStore {
     /// Its store of regions.
     pub fn regions(&self) -> &Regions {
         &self.regions
+    }
+
+    /// Whether its cluster has a quota or a rate, by the members' last answer.
+    pub fn division(&self) -> Division {
+        self.follower.division.clone()
     }
 
     /// The services on its client port.

@@ -284,3 +284,36 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
         assert!(!is_served(pd::<(), ()>(&app, "/pdpb.PD/GetMembers", ()).await));
     }
 }
+
+#[tokio::test]
+async fn member_and_joined_store_divide_their_requests_once_the_cluster_has_a_quota() {
+    const REQUESTS: usize = 10_000;
+    let cluster = Cluster::start();
+    let put = Cmd::RawPut(kvrpcpb::RawPutRequest {
+        context: Some(kvrpcpb::Context { region_id: u64::MAX, ..Default::default() }),
+        key: "k".into(),
+        value: "v".into(),
+        ..Default::default()
+    });
+    let is_divided = async |nth| {
+        let mut stream = Batches::open(cluster.connect(nth, "app").await).await;
+        let requests = vec![batch_commands_request::Request { cmd: Some(put.clone()) }; REQUESTS];
+        stream.0.send(BatchCommandsRequest { requests, request_ids: vec![1; REQUESTS] }).unwrap();
+        let mut errors = Vec::new();
+        while errors.len() < REQUESTS {
+            for response in stream.1.message().await.unwrap().unwrap().responses {
+                let Some(Answer::RawPut(answer)) = response.cmd else { panic!("{response:?}") };
+                errors.push(answer.region_error.unwrap());
+            }
+        }
+        errors.iter().any(|it| it.server_is_busy.is_some() && it.message.contains("its share"))
+    };
+    assert!(!is_divided(0).await && !is_divided(1).await);
+    cluster.run("root", "quota set /any/");
+    for nth in [0, 1] {
+        let wait = Wait::begin();
+        while !is_divided(nth).await {
+            wait.pause_async("a refusal beyond the share").await;
+        }
+    }
+}
