@@ -30,7 +30,7 @@ const UNNAMED_SHARING: [&str; 7] =
 /// A limit that one user can take from another.
 const FIRST_COME: &str = "first come";
 /// The number of such limits. It may only fall: a new limit is shared fairly.
-const FIRST_COME_ROWS: usize = 15;
+const FIRST_COME_ROWS: usize = 11;
 
 /// The prefix of a cited rule's name.
 const CITATION: &str = "etcd-semantics#";

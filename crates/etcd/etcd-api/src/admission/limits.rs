@@ -29,7 +29,8 @@ pub struct Limits {
     /// The same for slices of long reads.
     pub long_readers_max: u64,
     /// Linearizable reads at their barrier in a divided cluster; more are queued. The queue to the
-    /// Raft loop refuses reads beyond this number, whoever has sent them.
+    /// Raft loop refuses reads beyond this number, whoever has sent them. The requests that wait
+    /// for the member to catch up take the same places.
     pub barriers_max: u64,
     /// The same for batches of lease renewals and time-to-live queries, which the leader queues.
     pub leader_calls_max: u64,

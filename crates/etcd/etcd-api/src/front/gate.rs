@@ -57,7 +57,8 @@ impl Front {
         }
         let begin = || Arc::new(self.for_certificate(name));
         let front = self.certified.get_or_init(begin);
-        front.caller.as_ref().is_some_and(|caller| caller.user == **name).then_some(front)
+        let is_same = front.caller.as_ref().is_some_and(|caller| caller.user == **name);
+        (is_same && !front.has_lost_root()).then_some(front)
     }
 
     /// A front for one call, with its caller.

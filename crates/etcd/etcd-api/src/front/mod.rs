@@ -183,15 +183,11 @@ impl Front {
 
     /// A front for the client of `connection`.
     pub(crate) fn on_connection(&self, connection: Arc<ClientConnection>) -> Self {
-        if let Some(name) = self.certified_name(&connection.info) {
-            connection.owner.note_certificate(self.principal_of(&name));
-        }
-        Self {
-            client: connection.claimant(),
-            connection,
-            leases: Arc::default(),
-            ..self.for_caller(None)
-        }
+        // Taken first, so it is never root: this front lasts longer than a role may.
+        let client = connection.claimant();
+        let front = Self { client, connection, leases: Arc::default(), ..self.for_caller(None) };
+        front.note_certificate();
+        front
     }
 
     /// The caller's name; empty if the call names none.
@@ -264,13 +260,18 @@ impl Front {
     /// Resolves once this member serves clients. Every request awaits it first.
     ///
     /// # Errors
-    /// Those of [`Backend::ready`].
+    /// Those of [`Backend::ready`]; [`ServerError::TooManyRequests`] beyond the principal's share.
     pub async fn ready(&self) -> Result<(), ServerError> {
         self.backend.note_call();
         // The common case needs no boxed future.
         if self.backend.catching_up().is_none() {
             return Ok(());
         }
+        // No read is at its barrier yet, so those places are free. The wait is bounded in time, and
+        // a wait for a place would lengthen it.
+        let take = || self.admission.barriers.try_acquire_in_share(self.client, 1);
+        let place = self.is_divided().then(|| take().ok_or(ServerError::TooManyRequests));
+        let _place = place.transpose()?;
         self.backend.ready().await
     }
 

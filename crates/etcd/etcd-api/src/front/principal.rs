@@ -14,6 +14,18 @@ impl Front {
             .unwrap_or_else(|| Principal::user(name, false))
     }
 
+    /// Records whether the user of the connection's certificate is root now.
+    pub(super) fn note_certificate(&self) {
+        if let Some(name) = self.certified_name(&self.connection.info) {
+            self.connection.owner.note_certificate(self.principal_of(&name));
+        }
+    }
+
+    /// Whether this front is charged as root, although its caller has lost that role.
+    pub(super) fn has_lost_root(&self) -> bool {
+        self.client.principal.is_root() && self.permitted(|access| access.root()).is_err()
+    }
+
     /// A front for the calls that present only the certificate of `name`.
     pub(super) fn for_certificate(&self, name: &str) -> Self {
         let front = self.for_caller(Some(Caller::certified(name)));
@@ -34,9 +46,11 @@ impl Front {
         let known =
             tokens.identify(&self.settings.auth, &self.backend.reader(), token, tokens::now());
         let (caller, principal) = known.unwrap_or_default();
-        match principal {
-            Some(principal) => self.note_user(&caller.user, principal),
-            None => self.connection.owner.note_token(None),
+        if let Some(principal) = principal {
+            self.note_user(&caller.user, principal);
+        } else {
+            self.connection.owner.note_token(None);
+            self.note_certificate();
         }
         let principal = principal.unwrap_or_else(|| self.connection.owner.without_token());
         (caller, Claimant { principal, ..self.client })

@@ -28,10 +28,23 @@ pub async fn call<M: Message>(
     common_name: Option<&str>,
     requests: impl Stream<Item = M> + Send + Unpin + 'static,
 ) -> Result<Replies, Status> {
+    call_on(Arc::new(front.for_client()), path, common_name, requests).await
+}
+
+/// The same on a `connection` from [`Front::for_client`], which may have had other calls.
+///
+/// # Errors
+/// Those of [`call`].
+pub async fn call_on<M: Message>(
+    connection: Arc<Front>,
+    path: &str,
+    common_name: Option<&str>,
+    requests: impl Stream<Item = M> + Send + Unpin + 'static,
+) -> Result<Replies, Status> {
     let frames = requests.map(|message| Ok::<_, Infallible>(Frame::data(framed(&message))));
     let request = Request::post(path).body(RequestBody::new(StreamBody::new(frames)));
     let request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let response = serve(Arc::new(front.for_client()), request, common_name.map(Arc::from)).await;
+    let response = serve(connection, request, common_name.map(Arc::from)).await;
     check_status(response.headers())?;
     Ok(Replies { body: response.into_body(), received: BytesMut::new() })
 }

@@ -43,10 +43,10 @@ impl Stream for LargePieces {
     type Item = Result<Bytes, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let piece = self.message.pop();
+        // A piece counts until the next is asked for, since it may be nearly the whole message.
         let left = self.message.len() as u64;
         self.room.set_weight(left);
-        Poll::Ready(piece.map(Ok))
+        Poll::Ready(self.message.pop().map(Ok))
     }
 }
 

@@ -35,6 +35,9 @@ const TTL_UNKNOWN: i64 = -1;
 /// Once a connection has this many leases, each grant checks whether some of them have ended.
 const LEASES_UNCHECKED_MAX: usize = 256;
 
+/// This many ids take as much of the leader's memory as a call does, and count as one more.
+const LEASES_PER_CALL: usize = 64;
+
 /// Grants a lease. Picks an id for 0 and raises a time to live that an election could outlast.
 ///
 /// # Errors
@@ -148,7 +151,7 @@ pub async fn keep_alive(
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
     front.permit_stored(ids.as_slice(), may_renew).await?;
     let header = Some(front.header());
-    let ttls = ask_leader(front, front.backend.leases_renew(ids.clone())).await?;
+    let ttls = ask_leader(front, ids.len(), front.backend.leases_renew(ids.clone())).await?;
     // Finding a leader may have taken seconds.
     front.permitted_stored(ids.as_slice(), may_renew).await?;
     let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
@@ -159,12 +162,14 @@ pub async fn keep_alive(
     Ok(ids.into_iter().zip(ttls).map(answer).collect())
 }
 
-/// Runs a call to the leader. In a divided cluster, one principal's calls cannot fill its queue.
-async fn ask_leader<T>(front: &Front, call: impl Future<Output = T>) -> T {
+/// Runs a call to the leader about this many `leases`. In a divided cluster, one principal's calls
+/// can fill neither its queue nor its memory for calls.
+async fn ask_leader<T>(front: &Front, leases: usize, call: impl Future<Output = T>) -> T {
     if !front.is_divided() {
         return call.await;
     }
-    let _place = front.admission.leader_calls.acquire_without_place(front.client, 1).await;
+    let weight = 1 + (leases / LEASES_PER_CALL) as u64;
+    let _place = front.admission.leader_calls.acquire_without_place(front.client, weight).await;
     call.await
 }
 
@@ -212,7 +217,7 @@ pub(crate) async fn time_to_live_with_permit(
         };
         front.look_up(&id, stored).await??
     } else {
-        ask_leader(front, front.backend.lease_time_to_live(id)).await?
+        ask_leader(front, 1, front.backend.lease_time_to_live(id)).await?
     };
     front.check_user()?;
     let mut keys = PermittedResponse { response: Vec::new(), permit: None };

@@ -8,6 +8,7 @@ use prost::Message;
 use quorate_etcd_api::{
     Front, Limits, Load,
     handle::{auth::authenticate, kv, lease},
+    in_process,
     serve::converse,
 };
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_TENANTS, auth::AuthChange};
@@ -23,7 +24,7 @@ use tokio::{
 
 use crate::{
     auth::{LEASE, as_root, home},
-    callers::{front_of, settings},
+    callers::{front_of, grant, settings},
     fairness::{ask, load, poll},
     raw::{DATA, END_HEADERS, END_STREAM, HEADERS, call, frame, greeting, message},
     server::Memory,
@@ -117,6 +118,16 @@ fn txn(user: &str, times: usize, writes: bool) -> pb::TxnRequest {
     pb::TxnRequest { success, ..<_>::default() }
 }
 
+/// A write that counts the keys of [`RED`] many times.
+fn scan() -> pb::TxnRequest {
+    let mut scan = txn(RED, 30, true);
+    for operation in &mut scan.success[..30] {
+        let count = pb::RangeRequest { count_only: true, ..range(RED) };
+        operation.request = Some(Request::RequestRange(count));
+    }
+    scan
+}
+
 fn limits() -> Limits {
     Limits { answer_bytes_max: 8 << 20, slice_steps: 100, heavy_txn_keys: 100, ..Limits::default() }
 }
@@ -149,6 +160,21 @@ async fn slow_tenant_holds_half_and_holds_up_no_kind_of_large_answer() {
     assert!(member.is_answered(&blue, TXN, &body(BLUE, 1, true)).await);
     assert!(member.is_answered(&blue, TXN, &body(BLUE, 9, false)).await);
     assert!(!member.is_answered(&red, RANGE, &list(RED)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_answers_to_transactions_stay_within_their_tenants_share() {
+    let member = Member::new(true, limits());
+    let red = member.token(RED).await;
+    let mut slow = Vec::new();
+    for writes in [true, false].repeat(6) {
+        let body = message(0, &txn(RED, 1, writes).encode_to_vec());
+        slow.push(member.connect(0, &[(&red, TXN, &body)]).await);
+    }
+    let used = load(&member.front, "answer_bytes").used;
+    assert!((3 << 20..5 << 20).contains(&used), "{used}");
+    assert!(load(&member.front, "client_bytes").used < 6 << 20);
+    assert!(member.is_answered(&member.token(BLUE).await, RANGE, &list(BLUE)).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,17 +235,31 @@ async fn scans_are_spaced_only_in_a_divided_cluster_and_not_for_root() {
         [(false, RED, false), (true, RED, true), (true, "root", false)]
     {
         let member = Member::new(is_divided, limits());
-        let mut scan = txn(RED, 30, true);
-        for operation in &mut scan.success[..30] {
-            let count = pb::RangeRequest { count_only: true, ..range(RED) };
-            operation.request = Some(Request::RequestRange(count));
-        }
         let begun = Instant::now();
         for _ in 0..4 {
-            kv::txn(&front_of(&member.front, user), scan.clone()).await.unwrap();
+            kv::txn(&front_of(&member.front, user), scan()).await.unwrap();
         }
         assert_eq!(begun.elapsed() > Duration::ZERO, is_spaced, "{user}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_of_a_certificate_loses_roots_priority_with_the_role() {
+    let member = Member::new(true, limits());
+    grant(&member.server, RED, "root");
+    let connection = Arc::new(member.front.for_client());
+    let is_spaced = async || {
+        let begun = Instant::now();
+        for _ in 0..4 {
+            let request = tokio_stream::once(scan());
+            in_process::call_on(Arc::clone(&connection), TXN, Some(RED), request).await.unwrap();
+        }
+        begun.elapsed() > Duration::ZERO
+    };
+    assert!(!is_spaced().await);
+    let revoke = pb::AuthUserRevokeRoleRequest { name: RED.into(), role: "root".into() };
+    as_root(&member.server, AuthChange::UserRevokeRole(revoke));
+    assert!(is_spaced().await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,6 +284,16 @@ async fn tenant_whose_renewals_are_slow_has_half_of_the_calls_to_the_leader() {
         assert!(renewals.iter_mut().all(|it| it.now_or_never().is_none()));
         assert_eq!(load(&member.front, "leader_calls"), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_of_renewals_counts_by_its_size() {
+    let member = Member::new(true, limits());
+    let _delayed = member.server.delay_leader();
+    let front = front_of(&member.front, RED);
+    let mut renewal = Box::pin(lease::keep_alive(&front, vec![LEASE; 640]));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut renewal).await.is_err());
+    assert_eq!(load(&member.front, "leader_calls").used, 11);
 }
 
 #[test]

@@ -314,6 +314,7 @@ impl Backend for Memory {
     }
 
     async fn ready(&self) -> Result<(), ServerError> {
+        self.reach_leader().await;
         self.catching_up().map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
     }
 

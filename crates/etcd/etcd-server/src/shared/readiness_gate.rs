@@ -48,6 +48,8 @@ pub(crate) struct Readiness {
 struct Starting {
     /// Requests with their deadlines, earliest first.
     requests: VecDeque<(Mono, Wakeup)>,
+    /// The requests that have come since `requests` was last searched for abandoned ones.
+    arrivals: usize,
     /// Called when the member serves.
     listeners: Vec<Waiter<()>>,
     /// Since when a leader has been known without interruption.
@@ -96,6 +98,12 @@ impl Readiness {
         let led_ns = starting.leader_since.map_or(0, |since| now.since(since));
         if self.serves() || self.is_closed() || led_ns >= self.request_wait_ns {
             return Ok(None);
+        }
+        starting.arrivals += 1;
+        if starting.requests.len() >= WAITING_MAX && starting.arrivals >= WAITING_MAX / 4 {
+            // A request that its client has given up no longer counts towards that client's share.
+            starting.requests.retain(|(_, slot)| Arc::strong_count(slot) > 1);
+            starting.arrivals = 0;
         }
         if starting.requests.len() >= WAITING_MAX {
             return Err(ServerError::TooManyRequests);
@@ -182,8 +190,10 @@ mod tests {
     #[test]
     fn only_so_many_wait_for_the_start() {
         let readiness = Readiness::new(Mono(0), Duration::from_secs(5));
-        let queued = (0..=WAITING_MAX).filter(|_| readiness.enqueue(Mono(0)).is_ok()).count();
-        assert_eq!(queued, WAITING_MAX);
+        assert!((0..2 * WAITING_MAX).all(|_| readiness.enqueue(Mono(0)).is_ok()), "given up");
+        let queued: Vec<_> =
+            (0..=WAITING_MAX).filter_map(|_| readiness.enqueue(Mono(0)).ok()).collect();
+        assert_eq!(queued.len(), WAITING_MAX);
         readiness.pass_time(Mono(5 * SECOND), false);
         assert!(readiness.enqueue(Mono(5 * SECOND)).unwrap().is_some(), "overdue ones make room");
         readiness.serve();

@@ -14,7 +14,7 @@ use tokio::task::yield_now;
 use super::{CONNECTIONS, OTHERS, front, list, log_in, member, put, store, watch, with_tenants};
 use crate::{
     auth::as_root,
-    callers::{ANN, Encoded, call, error_of, member_with, with_users},
+    callers::{ANN, Encoded, call, error_of, front_of, member_with, with_users},
     fairness::load,
     rates::set_rate,
     server::Memory,
@@ -216,4 +216,28 @@ pub(super) async fn leader_calls() {
     let limits = Limits { leader_calls_max: 8, ..<_>::default() };
     let renew = |_: &str| pb::LeaseKeepAliveRequest { id: 1 };
     of_waits_for_the_leader(limits, "leader_calls", Method::LeaseKeepAlive, renew).await;
+}
+
+pub(super) async fn catching_up() {
+    let server = member();
+    let front = front(&server, Limits { barriers_max: 8, ..<_>::default() });
+    server.set_catching_up(true);
+    let delay = server.delay_leader();
+    let wait = |user| {
+        let front = front_of(&front, user);
+        Box::pin(maybe_done(async move { front.ready().await }))
+    };
+    let users = [ANN; CONNECTIONS].into_iter().chain(OTHERS);
+    let mut calls: Vec<_> = users.map(wait).collect();
+    let mut waiting = 0;
+    for call in &mut calls {
+        waiting += usize::from(poll!(call).is_pending());
+    }
+    assert_eq!(waiting, 4 + OTHERS.len());
+    server.set_catching_up(false);
+    drop(delay);
+    for call in &mut calls[CONNECTIONS..] {
+        call.as_mut().await;
+        call.as_mut().take_output().unwrap().unwrap();
+    }
 }

@@ -38,6 +38,7 @@ fn filler(name: &str) -> Option<LocalBoxFuture<'static, ()>> {
         "address_connections" => sockets::address_connections().boxed_local(),
         "answer_bytes" => held::answer_bytes().boxed_local(),
         "barriers" => held::barriers().boxed_local(),
+        "catching_up" => held::catching_up().boxed_local(),
         "client_bytes" => sockets::client_bytes().boxed_local(),
         "connections" => sockets::connections().boxed_local(),
         "failed_logins" => held::failed_logins().boxed_local(),
@@ -70,9 +71,7 @@ fn second_user_is_served_at_each_shared_limit() {
     for row in TABLE.lines() {
         let cells: Vec<_> = row.split('\t').collect();
         match cells[cells.len() - 2].split_once(": ") {
-            Some(("turns" | "held", "own test")) => {
-                assert!(EXTENSIONS.contains(&cells[0]), "{row}")
-            }
+            _ if EXTENSIONS.contains(&cells[0]) => {}
             Some(("turns" | "held", name)) => drop(names.insert(name)),
             _ => {}
         }
