@@ -30,7 +30,7 @@ const SHARED_LOCK_WAITS_MAX: u64 = 4_096;
 #[derive(Debug)]
 pub(crate) struct SharedLimits {
     requests: StoreShares,
-    lock_waits: StoreShares,
+    pub(crate) lock_waits: StoreShares,
 }
 
 /// One request's part of the [`SharedLimits`].
@@ -156,22 +156,18 @@ mod tests {
         permits.len()
     }
 
-    fn claimant(user: &str, connection: u64) -> Option<Claimant> {
-        Some(Claimant { connection, principal: Principal::user(user, false) })
+    fn claimant(user: &str, connection: u64) -> Claimant {
+        Claimant { connection, principal: Principal::user(user, false) }
     }
 
     /// The permit of a put whose client has given up.
-    fn proposed(
-        limits: &SharedLimits,
-        by: Option<Claimant>,
-        bytes: usize,
-    ) -> Option<CommandPermit> {
+    fn proposed(limits: &SharedLimits, by: Claimant, bytes: usize) -> Option<CommandPermit> {
         let put = RawPutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
         let Ok(CheckedRequest::Write(mut command)) = quorate_tikv_txn::check(put.into(), 0) else {
             panic!("a put is a write")
         };
         let budget = ClientBudget::of_call(&MemoryBudget::new(1 << 20).open(1));
-        let budget = limits.admit(by, bytes, &budget).ok()?;
+        let budget = limits.admit(Some(by), bytes, &budget).ok()?;
         CommandPermit::acquire(Some(&budget), &mut command, None).now_or_never()?.ok()
     }
 

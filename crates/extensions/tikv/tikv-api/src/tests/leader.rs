@@ -4,21 +4,26 @@ use std::{rc::Rc, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::{join, join3};
+use quorate_rpc::admission::{Claimant, MemoryBudget, Principal};
 use quorate_tikv_proto::kvrpcpb::{
-    Context, PessimisticRollbackRequest, PessimisticRollbackResponse, PrewriteResponse,
-    RawGetRequest, RawPutRequest, RawPutResponse, RawScanRequest, RawScanResponse, ScanRequest,
-    ScanResponse,
+    Context, Mutation, Op, PessimisticLockRequest, PessimisticRollbackRequest,
+    PessimisticRollbackResponse, PrewriteResponse, RawGetRequest, RawPutRequest, RawPutResponse,
+    RawScanRequest, RawScanResponse, ScanRequest, ScanResponse,
 };
 use quorate_tikv_region::PLACEMENT_REGION;
 use quorate_tikv_store::RegionOrder;
-use quorate_tikv_txn::{Injection, KvRequest};
+use quorate_tikv_txn::{Injection, KvRequest, KvResponse};
 
 use super::{
     client::{Client, key, unwrapped},
     cluster::{Cluster, STORES, Settings, run},
     transaction::{Ending, Protocol},
 };
-use crate::{ScanExecutor, TikvConfig, TikvStore, peers::context_of};
+use crate::{
+    ScanExecutor, TikvConfig, TikvStore,
+    budget::{ClientBudget, SharedLimits},
+    peers::context_of,
+};
 
 /// Runs `test` with "a" on the first store and "m" on the second, both with the value "old".
 pub(super) fn on_two_regions<T>(
@@ -235,6 +240,42 @@ fn lock_wait_ends_with_the_release_or_its_timeout() {
         let (response, ()) = join(waiter.lock_once(&a), release).await;
         assert_eq!(response.unwrap().values, ["old"]);
         assert!(cluster.now_ms() - began_ms < 100);
+    });
+}
+
+#[test]
+fn user_without_a_place_to_wait_gets_the_lock_at_once_and_another_waits() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let a = key("a");
+        let mut holder = client.begin(Protocol::TwoPhase).await;
+        holder.lock(&a).await.unwrap();
+        let limits = SharedLimits::new();
+        let claimant = |user| Claimant { connection: 1, principal: Principal::user(user, false) };
+        let _places = limits.lock_waits.take(Some(claimant("red")), 2_048).unwrap();
+        let budget = ClientBudget::of_call(&MemoryBudget::new(1 << 20).open(1));
+        for (user, waits) in [("red", false), ("blue", true)] {
+            let (region, leader) = client.look_up(&a).await;
+            let start_version = client.timestamp().await;
+            let op = Op::PessimisticLock.into();
+            let request = PessimisticLockRequest {
+                context: Some(context_of(&region)),
+                mutations: vec![Mutation { op, key: a.clone(), ..Default::default() }],
+                primary_lock: a.clone(),
+                start_version,
+                for_update_ts: start_version,
+                wait_timeout: 200,
+                ..Default::default()
+            };
+            let budget = limits.admit(Some(claimant(user)), 0, &budget).unwrap().into_owned();
+            let lock = async move |tikv: Arc<TikvStore>| {
+                tikv.execute_within(request.into(), Some(&budget)).await
+            };
+            let began_ms = cluster.now_ms();
+            let response = cluster.call(leader, lock).await.unwrap().unwrap();
+            let KvResponse::PessimisticLock(response) = response else { panic!("{response:?}") };
+            assert!(response.errors[0].locked.is_some());
+            assert_eq!(cluster.now_ms() - began_ms >= 200, waits, "{user}");
+        }
     });
 }
 
