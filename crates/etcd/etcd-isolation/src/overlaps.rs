@@ -39,7 +39,7 @@ pub(crate) fn find(roles: &[Role<'_>]) -> Vec<Risk> {
     let held = roles.iter().enumerate().flat_map(|(position, role)| {
         role.grants.iter().map(move |grant| Held { position, role, grant })
     });
-    let mut all = Vec::from_iter(held);
+    let mut all: Vec<_> = held.collect();
     all.shared_sort_by_key(|it| {
         (it.grant.api, it.grant.start.clone(), Reverse(it.grant.end.clone()))
     });

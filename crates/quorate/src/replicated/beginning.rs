@@ -20,7 +20,8 @@ use crate::{
     snapshot::{Head, Pace, SnapshotFile, Unsaved, write_frozen},
 };
 
-#[cfg(all(test, feature = "serde"))]
+#[cfg(test)]
+#[cfg(feature = "serde")]
 mod tests;
 
 /// Two streams of the same data may differ by so many bytes, as by the digits of a time.

@@ -14,9 +14,9 @@ use crate::{errors::status_of, front::Front};
 /// The reason why the caller may not create this watch.
 pub(super) fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
     let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
-    let error = match front.permitted(|access| access.keys(Right::Read, key, &create.range_end)) {
-        Ok(_) => return share_refusal(front, create),
-        Err(error) => error,
+    let Err(error) = front.permitted(|access| access.keys(Right::Read, key, &create.range_end))
+    else {
+        return share_refusal(front, create);
     };
     let status = status_of(&error.into());
     report_refusal(front, RefusalKind::Denied, create, status.message());

@@ -172,7 +172,7 @@ mod tests {
     fn first_party_gets_half_and_the_next_half_of_the_rest() {
         let mut free = 1_000;
         let shares = [(); 3].map(|()| {
-            let held = (0..).find(|held| !may_hold(*held, free - held)).unwrap();
+            let held = (0..=free).find(|held| !may_hold(*held, free - held)).unwrap();
             free -= held;
             held
         });

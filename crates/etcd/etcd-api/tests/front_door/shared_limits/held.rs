@@ -134,7 +134,7 @@ async fn of_unread_lists<M: Message + Default>(
     let mut unread = [ANN; CONNECTIONS].map(|user| maybe_done(begin(user)));
     let flood = async {
         join_all(&mut unread).await;
-        pending().await
+        pending::<()>().await;
     };
     let others = async {
         while !reached(load(&front, name)) || load(&front, "slices") != Load::default() {

@@ -116,8 +116,10 @@ fn store(server: &Memory, user: &str, folder: &str, count: usize, value_bytes: u
 }
 
 /// With these no client loses anything by stalling, so only sharing can serve the others.
-fn patient(limits: Limits) -> Settings {
-    settings(Limits { stall_max: 10 * DEADLINE, header_wait: 10 * DEADLINE, ..limits })
+fn patient(mut limits: Limits) -> Settings {
+    limits.stall_max = 10 * DEADLINE;
+    limits.header_wait = 10 * DEADLINE;
+    settings(limits)
 }
 
 fn front(server: &Memory, limits: Limits) -> Front {
