@@ -222,7 +222,7 @@ impl Dispatcher<'_> {
     fn admit(&self, headers: &HeaderMap, is_exempt: impl FnOnce() -> bool) -> Option<Admitted> {
         let slot = self.slot.filter(|slot| !slot.begin_request(self.connection))?;
         if is_exempt() {
-            slot.exempt();
+            slot.charge(self.connection);
             return None;
         }
         for service in &self.services {

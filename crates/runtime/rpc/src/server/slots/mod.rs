@@ -1,17 +1,21 @@
 //! Limits on the number of connections: in total, and per IP address (CVE-2020-7219).
 //!
-//! A connection's principal is known only from its certificate or its first request. So a full
-//! server still accepts a few connections, as *guests*, to learn whose they are:
+//! A connection's principal is known only from its first request, so a connection takes a slot only
+//! with the first request that needs one. Probes and logins need none. Until then it is a
+//! *newcomer*, and a full server still accepts a few newcomers to learn whose they are:
 //!
-//! - Probes, logins and root's requests are served at once.
-//! - Another guest takes the slot of a connection of the largest principal. If its own principal is
-//!   the largest, its requests wait for a free slot.
-//! - When the guests have been too many for a while, one connection is closed for each that
-//!   arrives, so that the listen backlog keeps moving.
+//! - A newcomer that finds no free slot takes one of the largest principal.
+//! - If its own principal is the largest, it is a *guest*, whose requests wait for a free slot. Root
+//!   is served as a guest too.
+//! - When the server has been full for a while, one connection is closed for each that arrives, so
+//!   that the listen backlog keeps moving.
 //!
 //! In a cluster that is [divided](crate::admission::Division), a principal may also hold only as
 //! many slots as stay free. [`table`] makes these decisions.
 
+mod group;
+#[cfg(test)]
+mod model;
 mod relay;
 mod table;
 #[cfg(test)]
@@ -38,7 +42,7 @@ pub use self::relay::RelaySlots;
 use self::table::{Arrival, GRACE, Table};
 use crate::{ClientConnection, ClientTransport, admission::Principal};
 
-/// The connections that a full server accepts to learn their principals. Each takes a descriptor.
+/// The connections that a server accepts beyond its slots, to learn their principals. Each takes a descriptor.
 pub const GUESTS_MAX: usize = 16;
 
 /// No principal has this [key](key_of).
@@ -52,7 +56,7 @@ pub(super) struct ConnectionSlots {
     changed: Notify,
 }
 
-/// The slot of one connection, or its place as a guest, until it is dropped.
+/// The slot of one connection, or its place without one, until it is dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
@@ -65,7 +69,6 @@ pub(super) struct ConnectionSlot {
 struct SlotState {
     /// Whether it has an open request.
     is_busy: AtomicBool,
-    is_guest: AtomicBool,
     is_evicted: AtomicBool,
     /// The key of the principal whose requests were last admitted, so that more take no lock.
     admitted_key: AtomicU64,
@@ -109,31 +112,32 @@ impl ConnectionSlot {
     #[inline]
     pub(super) fn begin_request(&self, connection: &ClientConnection) -> bool {
         self.set_busy(true);
-        self.state.admitted_key.load(Relaxed) == key_of(connection.principal())
+        self.state.admits(connection.principal())
     }
 
-    /// Notes a probe or a login, which runs whether or not its connection has a slot.
-    pub(super) fn exempt(&self) {
-        self.slots.table.lock().exempt(self.id);
-    }
-
-    /// Decides on any other request of `connection`. If it must wait, returns that wait, which
-    /// never ends if the connection is evicted.
+    /// Decides on a request of `connection` that needs a slot. If it must wait, returns that wait,
+    /// which never ends if the connection is evicted.
     pub(super) fn admit(
         &self,
         connection: &ClientConnection,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let mut table = self.slots.table.lock();
         table.charge(self.id, connection);
-        table.request(self.id, Instant::now());
+        table.decide(self.id, Instant::now());
         let mut is_admitted = self.state.is_admitted.subscribe();
-        let must_wait = !*is_admitted.borrow();
-        if must_wait {
-            self.slots.changed.notify_waiters();
+        if *is_admitted.borrow() {
+            return None;
         }
-        must_wait.then_some(async move {
-            if is_admitted.wait_for(|it| *it).await.is_err() {
-                pending::<()>().await;
+        self.slots.changed.notify_waiters();
+        let (slots, id) = (Arc::clone(&self.slots), self.id);
+        Some(async move {
+            // A guest may become entitled to a slot although no connection closes.
+            loop {
+                match timeout(GRACE, is_admitted.wait_for(|it| *it)).await.map(|it| it.is_ok()) {
+                    Ok(true) => return,
+                    Ok(false) => pending::<()>().await,
+                    Err(_) => slots.table.lock().decide(id, Instant::now()),
+                }
             }
         })
     }
@@ -151,19 +155,9 @@ impl ConnectionSlot {
     }
 
     /// Resolves on eviction. Only for the task that serves the connection.
-    pub(super) async fn evicted(&self) {
-        // A guest may become entitled to a slot although no connection closes.
-        while self.state.is_guest.load(Relaxed) {
-            if timeout(GRACE, self.eviction()).await.is_ok() {
-                return;
-            }
-            self.slots.table.lock().retry(self.id, Instant::now());
-        }
-        self.eviction().await;
-    }
-
+    ///
     /// It is polled in each turn of its connection, so it registers the task's waker only once.
-    fn eviction(&self) -> impl Future<Output = ()> {
+    pub(super) fn evicted(&self) -> impl Future<Output = ()> {
         let mut is_registered = false;
         poll_fn(move |cx| {
             if !mem::replace(&mut is_registered, true) {
@@ -185,12 +179,16 @@ impl SlotState {
     fn new() -> Self {
         Self {
             is_busy: false.into(),
-            is_guest: true.into(),
             is_evicted: false.into(),
             admitted_key: NOT_ADMITTED.into(),
             is_admitted: watch::Sender::new(false),
             waker: Mutex::default(),
         }
+    }
+
+    #[inline]
+    fn admits(&self, principal: Principal) -> bool {
+        self.admitted_key.load(Relaxed) == key_of(principal)
     }
 
     /// Lets the requests of `principal` run, or with `None` makes all requests wait.

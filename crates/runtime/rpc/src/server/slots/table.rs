@@ -1,7 +1,7 @@
 //! The open connections by principal, and the choice of those that wait or are closed.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -9,7 +9,10 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{GUESTS_MAX, SlotState};
+use super::{
+    GUESTS_MAX, SlotState,
+    group::{Group, Ids},
+};
 use crate::{
     ClientConnection, ClientTransport,
     activity::ClientActivity,
@@ -17,8 +20,8 @@ use crate::{
     server::listen::LogThrottle,
 };
 
-/// The time that a new connection has for its first request, and that a burst of connections has to
-/// pass, before a full server closes any of them.
+/// The time that a newcomer has for its first request, and that a burst of connections has to pass,
+/// before a full server closes any of them. A newcomer with an open login or probe has twice this.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
 /// The open connections. A higher id is a newer connection.
@@ -26,19 +29,16 @@ pub(super) const GRACE: Duration = Duration::from_millis(500);
 pub(super) struct Table {
     transport: Arc<ClientTransport>,
     next_id: u64,
-    /// All that are not evicted. Each is in either `holders` or `guests`.
+    /// All that are not evicted.
     entries: BTreeMap<u64, Entry>,
     /// The number of evicted connections whose sockets are still open.
     closing: usize,
-    /// Those that have a slot. Invariant: there are guests only while all slots are taken.
-    holders: Group,
-    guests: BTreeSet<u64>,
-    /// Since when there have been guests.
+    /// Since when there have been more connections than slots.
     full_since: Option<Instant>,
-    /// Those at [`Stage::Silent`].
-    silent: Group,
-    /// Invariant: no group is empty.
-    by_address: BTreeMap<IpAddr, Group>,
+    /// Invariant: there are guests only while all slots are taken.
+    all: Groups,
+    /// Invariant: each address has a connection.
+    by_address: BTreeMap<IpAddr, Groups>,
     warnings: LogThrottle,
 }
 
@@ -49,40 +49,37 @@ struct Entry {
     /// Has the name of its user; `None` until its protocol is known.
     activity: Option<Arc<ClientActivity>>,
     opened_at: Instant,
-    stage: Stage,
+    standing: Standing,
     state: Arc<SlotState>,
 }
 
-/// How far a connection has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// It has sent no request.
-    Silent,
-    /// No request of its present principal has needed a slot.
-    Undecided,
-    /// It is a guest whose requests wait.
-    Waiting,
-    /// Its requests run.
-    Admitted,
+enum Standing {
+    /// None of its requests has needed a slot, so its principal may still be anyone.
+    Newcomer,
+    /// It has found no slot. Its requests wait, unless they are root's.
+    Guest,
+    /// It has a slot.
+    Holder,
+}
+
+/// Connections by their standing.
+#[derive(Debug, Default)]
+struct Groups {
+    newcomers: Group,
+    guests: Group,
+    holders: Group,
 }
 
 /// The outcome for a connection that was just accepted.
 #[derive(Debug)]
 pub(super) enum Arrival {
-    /// It has a slot, or is a guest.
+    /// It is a newcomer.
     Taken(u64, Arc<SlotState>),
     /// Its address has too many connections.
     Refused,
     /// There is no room yet.
     Waits,
-}
-
-/// Connections by the identity of their principal.
-#[derive(Debug, Default)]
-struct Group {
-    /// Invariant: no set is empty.
-    ids: BTreeMap<u64, BTreeSet<u64>>,
-    len: usize,
 }
 
 impl Table {
@@ -92,10 +89,8 @@ impl Table {
             next_id: 0,
             entries: BTreeMap::new(),
             closing: 0,
-            holders: Group::default(),
-            guests: BTreeSet::new(),
             full_since: None,
-            silent: Group::default(),
+            all: Groups::default(),
             by_address: BTreeMap::new(),
             warnings: LogThrottle::default(),
         }
@@ -107,10 +102,10 @@ impl Table {
         let neighbours = address.and_then(|address| self.by_address.get(&address));
         let mut displaced = None;
         if let Some(full) =
-            neighbours.filter(|it| (1..=it.len).contains(&limits.connections_of_address_max))
+            neighbours.filter(|it| (1..=it.len()).contains(&limits.connections_of_address_max))
         {
             // Tenants may share an address, and the newcomer may be any of them.
-            displaced = self.victim(full.largest(), now).filter(|_| self.is_divided());
+            displaced = self.is_divided().then(|| self.yielding(full, now)).flatten();
             if displaced.is_none() {
                 self.transport.metrics.connections_refused.increment();
                 return Arrival::Refused;
@@ -127,72 +122,32 @@ impl Table {
         }
         if let Some(id) = displaced {
             self.evict(id, Limit::Address, now);
+            self.fill_slots();
         }
         let id = self.next_id;
         self.next_id += 1;
-        let principal = address.map(Principal::address).unwrap_or_default();
         let state = Arc::new(SlotState::new());
         let entry = Entry {
-            principal,
+            principal: address.map(Principal::address).unwrap_or_default(),
             address,
             activity: None,
             opened_at: now,
-            stage: Stage::Silent,
+            standing: Standing::Newcomer,
             state: Arc::clone(&state),
         };
-        self.entries.insert(id, entry);
-        self.silent.insert(principal, id);
-        if let Some(address) = address {
-            self.by_address.entry(address).or_default().insert(principal, id);
+        self.insert(id, entry);
+        if self.entries.len() > limits.connections_max {
+            self.full_since.get_or_insert(now);
         }
-        self.guests.insert(id);
-        self.full_since.get_or_insert(now);
-        self.fill_slots();
         Arrival::Taken(id, state)
     }
 
     /// Charges the connection `id` to the present principal of `connection`.
     pub(super) fn charge(&mut self, id: u64, connection: &ClientConnection) {
-        let Some(entry) = self.entries.get_mut(&id) else { return };
-        entry.activity.get_or_insert_with(|| Arc::clone(&connection.activity));
-        let principal = connection.principal();
-        let before = std::mem::replace(&mut entry.principal, principal);
-        if before == principal {
-            return;
-        }
-        if entry.stage != Stage::Silent {
-            entry.stage = Stage::Undecided;
-        }
-        let of_address = entry.address.and_then(|address| self.by_address.get_mut(&address));
-        for group in [&mut self.holders, &mut self.silent].into_iter().chain(of_address) {
-            if group.remove(before, id) {
-                group.insert(principal, id);
-            }
-        }
-    }
-
-    /// Notes a request that needs no slot.
-    pub(super) fn exempt(&mut self, id: u64) {
-        if let Some(entry) = self.entries.get_mut(&id)
-            && self.silent.remove(entry.principal, id)
-        {
-            entry.stage = Stage::Undecided;
-        }
-    }
-
-    /// Notes any other request. The first of a principal decides on its connection.
-    pub(super) fn request(&mut self, id: u64, now: Instant) {
-        self.exempt(id);
-        if self.entries.get(&id).is_some_and(|entry| entry.stage == Stage::Undecided) {
-            self.decide(id, now);
-        }
-    }
-
-    /// Decides again on a guest that waits.
-    pub(super) fn retry(&mut self, id: u64, now: Instant) {
-        if self.entries.get(&id).is_some_and(|entry| entry.stage == Stage::Waiting) {
-            self.decide(id, now);
-        }
+        self.update(id, |entry| {
+            entry.activity.get_or_insert_with(|| Arc::clone(&connection.activity));
+            entry.principal = connection.principal();
+        });
     }
 
     /// Notes that a connection's socket is closed.
@@ -200,123 +155,123 @@ impl Table {
         if self.remove(id).is_none() {
             self.closing -= 1;
         }
+        if self.entries.len() <= self.transport.limits.connections_max {
+            self.full_since = None;
+        }
         self.fill_slots();
     }
 
-    /// Admits a connection, evicts it, or lets it wait.
-    fn decide(&mut self, id: u64, now: Instant) {
-        let Some(principal) = self.entries.get(&id).map(|entry| entry.principal) else { return };
-        let is_guest = self.guests.contains(&id);
+    /// Decides on a connection that has a request which needs a slot: admits it, evicts it, or lets
+    /// it wait. A connection that is admitted for its principal stays so.
+    pub(super) fn decide(&mut self, id: u64, now: Instant) {
+        let undecided = self.entries.get(&id).filter(|it| !it.state.admits(it.principal));
+        let Some(&Entry { principal, standing, .. }) = undecided else { return };
+        let Groups { holders, guests, .. } = &self.all;
         // The counts leave this connection out.
-        let own = usize::from(!is_guest);
-        let held = self.holders.count(principal) - own;
-        let free = self.transport.limits.connections_max - (self.holders.len - own);
+        let own = usize::from(standing == Standing::Holder);
+        let held = holders.count(principal) - own;
+        let free = self.transport.limits.connections_max - (holders.len() - own);
         let is_over_share = self.is_divided()
             && !principal.is_root()
             && held > 0
             && !may_hold(held as u64, free as u64);
         // Root is served as a guest too, so a few of its connections displace no other.
-        let needs_slot = is_guest && (!principal.is_root() || self.guests.len() > GUESTS_MAX / 2);
+        let needs_slot = free == 0 && (!principal.is_root() || guests.len() >= GUESTS_MAX / 2);
+        let mut victim = None;
         if needs_slot || is_over_share {
-            let larger = self.holders.largest().filter(|ids| ids.len() > held + 1);
-            let own_idle = || self.oldest_idle(self.holders.of(principal)?, now);
-            let victim = self.victim(larger, now).or_else(|| is_over_share.then(own_idle)?);
-            match victim {
-                Some(victim) => {
-                    self.evict(victim, Limit::Total, now);
-                    if is_guest {
-                        self.give_slot(id);
-                    }
-                }
-                None if is_over_share => self.evict(id, Limit::Total, now),
-                None if principal.is_root() => {}
-                None => return self.let_wait(id, now),
-            }
+            let larger = holders.largest().filter(|ids| ids.len() > held + 1);
+            let own_idle = || self.oldest_idle(holders.of(principal)?);
+            victim = larger.and_then(|ids| self.victim(ids));
+            victim = victim.or_else(|| is_over_share.then(own_idle)?);
         }
-        if let Some(entry) = self.entries.get_mut(&id) {
-            entry.admit();
+        match victim {
+            Some(victim) => {
+                self.evict(victim, Limit::Total, now);
+                self.give_slot(id);
+            }
+            None if is_over_share => self.evict(id, Limit::Total, now),
+            None if free > 0 => self.give_slot(id),
+            None => self.make_guest(id, now),
         }
         self.fill_slots();
     }
 
-    fn let_wait(&mut self, id: u64, now: Instant) {
-        let Some(entry) = self.entries.get_mut(&id) else { return };
-        entry.state.admit(None);
-        if std::mem::replace(&mut entry.stage, Stage::Waiting) != Stage::Waiting
-            && let Some(&largest) = self.holders.largest().and_then(BTreeSet::first)
-        {
+    fn make_guest(&mut self, id: u64, now: Instant) {
+        let mut begins_to_wait = false;
+        self.update(id, |entry| {
+            let is_root = entry.principal.is_root();
+            begins_to_wait = !is_root && entry.standing != Standing::Guest;
+            entry.standing = Standing::Guest;
+            entry.state.admit(is_root.then_some(entry.principal));
+        });
+        if begins_to_wait && let Some(&largest) = self.all.holders.largest().and_then(Ids::first) {
             self.report(largest, Limit::Total, "a new connection waits", now);
         }
     }
 
     /// The connection of one principal's `ids` that is closed first: the oldest idle one, or else
     /// the newest. Root loses no open request.
-    fn victim(&self, ids: Option<&BTreeSet<u64>>, now: Instant) -> Option<u64> {
-        let ids = ids?;
-        self.oldest_idle(ids, now).or_else(|| {
-            let mut newest_first = self.closable(ids, now).rev();
+    fn victim(&self, ids: &Ids) -> Option<u64> {
+        self.oldest_idle(ids).or_else(|| {
+            let mut newest_first = self.entries_of(ids).rev();
             newest_first.find(|(_, entry)| !entry.principal.is_root()).map(|(id, _)| id)
         })
     }
 
-    fn oldest_idle(&self, ids: &BTreeSet<u64>, now: Instant) -> Option<u64> {
-        self.closable(ids, now).find(|(_, entry)| !entry.is_busy()).map(|(id, _)| id)
+    fn oldest_idle(&self, ids: &Ids) -> Option<u64> {
+        self.entries_of(ids).find(|(_, entry)| !entry.is_busy()).map(|(id, _)| id)
     }
 
-    /// Without tenants, a new connection first gets the time to show its principal.
-    fn closable<'a>(
-        &'a self,
-        ids: &'a BTreeSet<u64>,
-        now: Instant,
-    ) -> impl DoubleEndedIterator<Item = (u64, &'a Entry)> {
-        let is_divided = self.is_divided();
-        self.entries_of(ids)
-            .filter(move |(_, it)| is_divided || it.stage != Stage::Silent || it.is_past_grace(now))
+    /// The connection of `groups` that makes room for a newcomer.
+    ///
+    /// Clients that are closed may dial again at once, and all others wait behind them in the listen
+    /// backlog. Each newcomer needs its grace, so the backlog moves by as many connections in that
+    /// time as there is room for newcomers. Together they therefore get as much room as the largest
+    /// principal has. Without tenants, they get it only from idle connections.
+    fn yielding(&self, groups: &Groups, now: Instant) -> Option<u64> {
+        let Groups { newcomers, holders, .. } = groups;
+        let oldest_first = newcomers.largest().into_iter().flat_map(|ids| self.entries_of(ids));
+        let mut late = oldest_first.take_while(|(_, it)| it.is_older_than(GRACE, now));
+        if let Some((id, _)) =
+            late.find(|(_, it)| !it.is_busy() || it.is_older_than(2 * GRACE, now))
+        {
+            return Some(id);
+        }
+        let larger = holders.largest().filter(|ids| ids.len() > newcomers.len() + 1)?;
+        if self.is_divided() { self.victim(larger) } else { self.oldest_idle(larger) }
     }
 
-    /// The connection that is closed when there is no room for another guest.
+    /// The connection that is closed when there is no room for another newcomer.
     fn least_entitled(&self, now: Instant) -> Option<u64> {
         self.full_since.filter(|since| now >= *since + GRACE)?;
-        let guests = || self.entries_of(&self.guests);
-        let waiting = guests().filter(|(_, it)| it.stage == Stage::Waiting);
-        let is_done = |it: &Entry| it.stage == Stage::Undecided && !it.is_busy();
-        let (id, _) = if let Some(waiting) =
-            waiting.max_by_key(|(_, it)| self.holders.count(it.principal))
-        {
-            waiting
-        } else if let Some(done) = guests().find(|(_, it)| is_done(it) && it.is_past_grace(now)) {
-            done
-        } else if let Some(silent) = self.silent.largest() {
-            self.entries_of(silent).next().filter(|(_, it)| it.is_past_grace(now))?
-        } else {
-            let served = guests().filter(|(_, it)| it.is_past_grace(now));
-            served.min_by_key(|(_, it)| (it.principal.is_root(), it.is_busy()))?
-        };
-        Some(id)
+        let guests = || self.all.guests.ids().filter_map(|id| Some((id, self.entries.get(&id)?)));
+        let waiting = guests().filter(|(_, it)| !it.state.admits(it.principal));
+        let waiting = waiting.max_by_key(|(id, it)| (self.all.holders.count(it.principal), *id));
+        waiting.map(|(id, _)| id).or_else(|| self.yielding(&self.all, now)).or_else(|| {
+            // While there is a newcomer, the end of its grace makes room.
+            let served = guests().filter(|_| self.all.newcomers.len() == 0);
+            let served = served.filter(|(_, it)| it.is_older_than(GRACE, now));
+            served.min_by_key(|(id, it)| (it.is_busy(), *id)).map(|(id, _)| id)
+        })
     }
 
     /// Gives the free slots to guests: first to those that wait, and to the smallest principal.
     fn fill_slots(&mut self) {
-        while self.holders.len < self.transport.limits.connections_max
-            && let Some((id, _)) = self.entries_of(&self.guests).min_by_key(|(_, it)| {
-                (it.stage != Stage::Waiting, self.holders.count(it.principal))
+        while self.all.holders.len() < self.transport.limits.connections_max
+            && let Some(id) = self.all.guests.ids().min_by_key(|id| {
+                let principal = self.entries.get(id).map(|it| it.principal).unwrap_or_default();
+                (principal.is_root(), self.all.holders.count(principal), *id)
             })
         {
             self.give_slot(id);
         }
-        if self.guests.is_empty() {
-            self.full_since = None;
-        }
     }
 
     fn give_slot(&mut self, id: u64) {
-        let Some(entry) = self.entries.get_mut(&id) else { return };
-        self.guests.remove(&id);
-        self.holders.insert(entry.principal, id);
-        entry.state.is_guest.store(false, Relaxed);
-        if entry.stage == Stage::Waiting {
-            entry.admit();
-        }
+        self.update(id, |entry| {
+            entry.standing = Standing::Holder;
+            entry.state.admit(Some(entry.principal));
+        });
     }
 
     /// The connection's slot is free at once, and its descriptor when its task has run.
@@ -328,16 +283,29 @@ impl Table {
         }
     }
 
+    fn update(&mut self, id: u64, change: impl FnOnce(&mut Entry)) {
+        if let Some(mut entry) = self.remove(id) {
+            change(&mut entry);
+            self.insert(id, entry);
+        }
+    }
+
+    fn insert(&mut self, id: u64, entry: Entry) {
+        let of_address = entry.address.map(|address| self.by_address.entry(address).or_default());
+        for groups in [&mut self.all].into_iter().chain(of_address) {
+            groups.with(entry.standing).insert(entry.principal, id);
+        }
+        self.entries.insert(id, entry);
+    }
+
     fn remove(&mut self, id: u64) -> Option<Entry> {
         let entry = self.entries.remove(&id)?;
-        self.guests.remove(&id);
-        self.holders.remove(entry.principal, id);
-        self.silent.remove(entry.principal, id);
+        self.all.with(entry.standing).remove(entry.principal, id);
         if let Some(address) = entry.address
-            && let Some(group) = self.by_address.get_mut(&address)
+            && let Some(groups) = self.by_address.get_mut(&address)
         {
-            group.remove(entry.principal, id);
-            if group.len == 0 {
+            groups.with(entry.standing).remove(entry.principal, id);
+            if groups.len() == 0 {
                 self.by_address.remove(&address);
             }
         }
@@ -363,7 +331,8 @@ impl Table {
             tracing::warn!(
                 user = entry.user().as_deref(),
                 address = entry.address.map(tracing::field::display),
-                connections = self.holders.count(entry.principal),
+                connections = self.all.holders.count(entry.principal)
+                    + self.all.newcomers.count(entry.principal),
                 count,
                 limit = flag,
                 outcome,
@@ -372,10 +341,7 @@ impl Table {
         }
     }
 
-    fn entries_of<'a>(
-        &'a self,
-        ids: &'a BTreeSet<u64>,
-    ) -> impl DoubleEndedIterator<Item = (u64, &'a Entry)> {
+    fn entries_of<'a>(&'a self, ids: &'a Ids) -> impl DoubleEndedIterator<Item = (u64, &'a Entry)> {
         ids.iter().filter_map(|id| Some((*id, self.entries.get(id)?)))
     }
 
@@ -392,17 +358,12 @@ enum Limit {
 }
 
 impl Entry {
-    fn admit(&mut self) {
-        self.stage = Stage::Admitted;
-        self.state.admit(Some(self.principal));
-    }
-
     fn is_busy(&self) -> bool {
         self.state.is_busy.load(Relaxed)
     }
 
-    fn is_past_grace(&self, now: Instant) -> bool {
-        now >= self.opened_at + GRACE
+    fn is_older_than(&self, age: Duration, now: Instant) -> bool {
+        now >= self.opened_at + age
     }
 
     /// The name of its principal, unless that is an address.
@@ -415,34 +376,17 @@ impl Entry {
     }
 }
 
-impl Group {
-    fn insert(&mut self, principal: Principal, id: u64) {
-        self.ids.entry(principal.identity()).or_default().insert(id);
-        self.len += 1;
-    }
-
-    /// Returns whether the group had the connection.
-    fn remove(&mut self, principal: Principal, id: u64) -> bool {
-        let Some(ids) = self.ids.get_mut(&principal.identity()) else { return false };
-        let had = ids.remove(&id);
-        if ids.is_empty() {
-            self.ids.remove(&principal.identity());
+impl Groups {
+    fn with(&mut self, standing: Standing) -> &mut Group {
+        match standing {
+            Standing::Newcomer => &mut self.newcomers,
+            Standing::Guest => &mut self.guests,
+            Standing::Holder => &mut self.holders,
         }
-        self.len -= usize::from(had);
-        had
     }
 
-    fn of(&self, principal: Principal) -> Option<&BTreeSet<u64>> {
-        self.ids.get(&principal.identity())
-    }
-
-    fn count(&self, principal: Principal) -> usize {
-        self.of(principal).map_or(0, BTreeSet::len)
-    }
-
-    /// The connections of the principal that has most.
-    fn largest(&self) -> Option<&BTreeSet<u64>> {
-        self.ids.values().max_by_key(|ids| ids.len())
+    fn len(&self) -> usize {
+        self.newcomers.len() + self.guests.len() + self.holders.len()
     }
 }
 

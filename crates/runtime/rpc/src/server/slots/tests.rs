@@ -1,7 +1,5 @@
 //! Who gets a slot, who waits and who is closed.
 
-use std::time::Duration;
-
 use futures_util::FutureExt;
 use tokio::time::advance;
 
@@ -10,18 +8,22 @@ use crate::{CallReporting, ClientInfo, TransportLimits, metrics::TransportMetric
 
 const HOST: [u8; 4] = [10, 0, 0, 1];
 
-struct Port {
+pub(super) struct Port {
     transport: Arc<ClientTransport>,
     slots: Arc<ConnectionSlots>,
 }
 
-struct Client {
-    slot: ConnectionSlot,
-    connection: Arc<ClientConnection>,
+pub(super) struct Client {
+    pub(super) slot: ConnectionSlot,
+    pub(super) connection: Arc<ClientConnection>,
 }
 
 impl Port {
-    fn new(connections_max: usize, connections_of_address_max: usize, is_divided: bool) -> Self {
+    pub(super) fn new(
+        connections_max: usize,
+        connections_of_address_max: usize,
+        is_divided: bool,
+    ) -> Self {
         let limits =
             TransportLimits { connections_max, connections_of_address_max, ..<_>::default() };
         let transport =
@@ -32,10 +34,14 @@ impl Port {
     }
 
     /// A connection that has sent nothing. `None`: it is refused, or not accepted yet.
-    fn silent(&self, host: [u8; 4]) -> Option<Client> {
+    pub(super) fn silent(&self, host: [u8; 4]) -> Option<Client> {
         let slot = self.slots.take(Some(host.into())).now_or_never()??;
         let info = ClientInfo { remote: Some((host, 1).into()), ..ClientInfo::default() };
         Some(Client { slot, connection: self.transport.connect(info) })
+    }
+
+    pub(super) fn refused(&self) -> u64 {
+        self.transport.metrics.connections_refused.get()
     }
 
     /// A connection with an open request of `user`.
@@ -55,21 +61,22 @@ impl Port {
         (0..count).map(|_| open(self, user)).collect()
     }
 
+    /// A connection with an open probe or login.
     fn probe(&self) -> Client {
         let client = self.silent(HOST).unwrap();
-        client.slot.exempt();
+        client.slot.set_busy(true);
         client
     }
 }
 
 impl Client {
     /// Sends a request. Returns whether it runs.
-    fn ask(&self, user: &str) -> bool {
+    pub(super) fn ask(&self, user: &str) -> bool {
         self.connection.owner.note_certificate(Principal::user(user, user == "root"));
         self.slot.begin_request(&self.connection) || self.slot.admit(&self.connection).is_none()
     }
 
-    fn is_served(&self) -> bool {
+    pub(super) fn is_served(&self) -> bool {
         *self.slot.state.is_admitted.borrow()
     }
 }
@@ -162,10 +169,9 @@ async fn root_loses_only_idle_connections_and_a_guest_notices_one() {
     let port = Port::new(3, 0, true);
     let root = port.many(3, Port::busy, "root");
     let blue = port.busy("blue");
-    assert!(!blue.is_served());
+    let wait = blue.slot.admit(&blue.connection).unwrap();
     root[1].slot.set_busy(false);
-    timeout(2 * GRACE, blue.slot.evicted()).await.unwrap_err();
-    assert!(blue.is_served());
+    timeout(2 * GRACE, wait).await.unwrap();
     assert_eq!(evicted(&root), [1]);
 }
 
@@ -178,15 +184,13 @@ async fn connection_that_changes_its_principal_is_charged_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_connections_yield_their_slots_after_a_grace_or_to_a_tenant() {
-    for is_divided in [false, true] {
-        let port = Port::new(3, 0, is_divided);
-        let silent = [(); 3].map(|()| port.silent(HOST).unwrap());
-        let blue = port.busy("blue");
-        assert_eq!(blue.is_served(), is_divided);
-        timeout(2 * GRACE, blue.slot.evicted()).await.unwrap_err();
-        assert!(blue.is_served());
-        assert_eq!(evicted(&silent), [0]);
+async fn newcomers_hold_no_slot_and_shrink_no_share() {
+    for (is_divided, served) in [(false, 4), (true, 2)] {
+        let port = Port::new(4, 0, is_divided);
+        let newcomers = [(); 4].map(|()| port.probe());
+        let blue = port.many(5, Port::busy, "blue");
+        assert_eq!(blue.iter().filter(|it| it.is_served()).count(), served);
+        assert_eq!(evicted(&newcomers), []);
     }
 }
 
@@ -197,10 +201,8 @@ async fn full_server_closes_the_least_entitled_for_each_arrival() {
     let mut guests = port.many(GUESTS_MAX - 7, Port::busy, "root");
     guests[1].slot.set_busy(false);
     // They are closed in the reverse of this order.
-    guests.push(port.probe());
-    guests[GUESTS_MAX - 7].slot.set_busy(true);
-    guests.extend([port.silent([10, 0, 0, 2]).unwrap(), port.probe()]);
-    guests.extend(["green", "green", "red", "red"].map(|user| port.busy(user)));
+    guests.push(port.silent([10, 0, 0, 2]).unwrap());
+    guests.extend(["green", "green", "green", "green", "red", "red"].map(|user| port.busy(user)));
     assert!(port.silent(HOST).is_none() && evicted(&guests).is_empty(), "a burst may pass");
     let mut newer = Vec::new();
     for expected in (GUESTS_MAX - 7..GUESTS_MAX).rev().chain([1]) {
@@ -214,23 +216,41 @@ async fn full_server_closes_the_least_entitled_for_each_arrival() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_guests_keep_their_grace_at_a_server_that_has_long_been_full() {
-    let opens: [fn(&Port) -> Client; 2] = [Port::probe, |port| port.silent(HOST).unwrap()];
-    for open in opens {
+async fn newcomers_keep_their_grace_at_a_server_that_has_long_been_full() {
+    for (is_busy, graces) in [(false, 1), (true, 2)] {
         let port = Port::new(1, 0, false);
         let _holder = port.busy("red");
+        let root = port.idle("root");
+        advance(GRACE).await;
+        let mut newcomers: Vec<_> = (1..GUESTS_MAX).map(|_| port.probe()).collect();
+        newcomers.iter().for_each(|it| it.slot.set_busy(is_busy));
+        let began = Instant::now();
+        let first_leaves = async {
+            newcomers[0].slot.evicted().await;
+            newcomers.remove(0);
+        };
+        assert!(tokio::join!(port.slots.take(None), first_leaves).0.is_some());
+        assert_eq!(began.elapsed(), graces * GRACE);
+        assert!(!root.slot.is_evicted());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn newcomers_get_the_room_of_the_largest_principal_but_without_tenants_only_if_idle() {
+    for (is_divided, busy, kept) in [(false, 0, 28), (false, 35, 35), (true, 35, 28)] {
+        let port = Port::new(40, 0, false);
+        let mut red = port.many(40, Port::idle, "red");
+        red[..busy].iter().for_each(|it| it.slot.set_busy(true));
+        port.transport.division().set(is_divided);
         let first = port.probe();
         advance(GRACE).await;
-        let mut guests: Vec<_> = (1..GUESTS_MAX).map(|_| open(&port)).collect();
+        let mut newcomers = port.many(2, |port, _| port.probe(), "");
         drop(first);
-        guests.push(open(&port));
-        assert!(port.silent(HOST).is_none() && evicted(&guests).is_empty());
-        let arrival = timeout(Duration::from_secs(9), port.slots.take(None));
-        let first_leaves = async {
-            guests[0].slot.evicted().await;
-            guests.remove(0);
-        };
-        assert!(tokio::join!(arrival, first_leaves).0.unwrap().is_some());
+        for _ in 0..100 {
+            newcomers.extend(port.silent(HOST));
+            red.retain(|it| !it.slot.is_evicted());
+        }
+        assert_eq!((red.len(), evicted(&newcomers)), (kept, vec![]));
     }
 }
 
@@ -272,11 +292,13 @@ async fn full_address_refuses_or_among_tenants_closes_a_connection_of_its_larges
         assert_eq!(fourth.is_some(), is_divided);
         assert_eq!(evicted(&clients), if is_divided { vec![1] } else { vec![] });
         assert!(port.silent([10, 0, 0, 2]).is_some());
-        assert_eq!(port.transport.metrics.connections_refused.get(), 1);
+        assert_eq!(port.refused(), 1);
         clients.pop();
         let third = port.silent(HOST);
         assert!(third.is_some() && !clients[0].slot.is_evicted());
-        assert_eq!(port.transport.metrics.connections_refused.get(), 1);
-        assert_eq!(port.silent(HOST).is_some(), is_divided, "the others still count");
+        assert_eq!(port.refused(), 1);
+        assert!(port.silent(HOST).is_none(), "the others still count, and have their grace");
+        advance(GRACE).await;
+        assert_eq!(port.silent(HOST).is_some(), is_divided);
     }
 }
