@@ -109,9 +109,10 @@ pub(crate) struct Role<'a> {
 }
 
 impl Role<'_> {
-    /// The holder that a finding names.
+    /// The holder that a finding names: the one that the role is named after, or else the first.
     pub(crate) fn holder(&self) -> String {
-        shown(self.holders.first().copied().unwrap_or_default())
+        let holder = self.holders.get(self.name).or(self.holders.first());
+        shown(holder.copied().unwrap_or_default())
     }
 }
 

@@ -39,6 +39,8 @@ pub struct Setup {
     pub quotas: Vec<Quota>,
     /// The users that have a rate in force.
     pub rated_users: BTreeSet<String>,
+    /// Those of them whose rate does not limit their requests.
+    pub users_rated_only_by_bytes: BTreeSet<String>,
     /// Whether limits are stored that the feature level keeps from counting.
     pub has_dormant_limits: bool,
     /// Whether the users are meant to be tenants, even if no limit says so.
@@ -60,12 +62,15 @@ impl From<&AuthStore> for Setup {
             Some((name, roles))
         };
         let role = |name: String| store.permissions(&name).map(|granted| (name, granted));
+        let rates = || tenants.paces().map(|pace| pace.rate());
+        let only_bytes = rates().filter(|rate| rate.requests_per_second == 0);
         Self {
             has_auth: store.is_enabled(),
             users: store.user_names().into_iter().filter_map(user).collect(),
             roles: store.role_names().into_iter().filter_map(role).collect(),
             quotas: tenants.quotas().filter_map(|usage| usage.quota).collect(),
-            rated_users: tenants.paces().map(|pace| pace.rate().user.clone()).collect(),
+            rated_users: rates().map(|rate| rate.user.clone()).collect(),
+            users_rated_only_by_bytes: only_bytes.map(|rate| rate.user.clone()).collect(),
             has_dormant_limits: tenants.is_dormant(),
             has_tikv_auth: tenants.tikv_auth(),
             ..Self::default()

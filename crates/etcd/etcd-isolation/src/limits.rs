@@ -20,17 +20,28 @@ pub(crate) fn is_limiting(quota: &Quota) -> bool {
     quota.bytes_max > 0 || quota.keys_max > 0
 }
 
-/// Whether the cluster can be full while every prefix is within its quota.
+/// The most that a counted byte takes of the cluster's quota. A key is stored with its value and in
+/// the index, and once more in each when it is deleted.
+const STORED_PER_COUNTED_MAX: u64 = 4;
+
+/// Whether the cluster can be full while every prefix is within its quota: with any data, or only
+/// with small values.
 pub(crate) fn oversold(setup: &Setup) -> Option<Risk> {
     let available = setup.database_bytes_max?;
     let each = setup.quotas.iter().map(|quota| quota_bytes_with_history(quota.bytes_max));
-    let allowed = each.fold(0, u64::saturating_add);
+    let counted = each.fold(0, u64::saturating_add);
+    let (severity, bytes, with) = if counted > available {
+        (Warning, counted, "their history")
+    } else {
+        let stored = counted.saturating_mul(STORED_PER_COUNTED_MAX);
+        (Note, stored, "their history, and the index of many small values,")
+    };
     let example = format!(
-        "with their history they may take {} MiB, and quota-backend-bytes is {} MiB",
-        allowed.div_ceil(1 << 20),
+        "with {with} they may take {} MiB, and quota-backend-bytes is {} MiB",
+        bytes.div_ceil(1 << 20),
         available >> 20
     );
-    (allowed > available).then(|| Kind::Oversold.of(Warning, "", example))
+    (bytes > available).then(|| Kind::Oversold.of(severity, "", example))
 }
 
 /// The users with a role that concerns all tenants, and those without a rate.
@@ -62,7 +73,9 @@ pub(crate) fn of_users(setup: &Setup, roles: &[Role<'_>]) -> Vec<Risk> {
         }
     }
     let severity = if setup.rated_users.is_empty() { Note } else { Warning };
-    let unrated = holders(|_| true).into_iter().filter(|user| !setup.rated_users.contains(*user));
+    let unrated = holders(|_| true).into_iter().filter(|user| {
+        !setup.rated_users.contains(*user) || setup.users_rated_only_by_bytes.contains(*user)
+    });
     risks.extend(unrated.map(|user| Kind::NoRate.of(severity, user, shown(user))));
     risks
 }

@@ -121,7 +121,7 @@ impl Kind {
             ),
             Self::NoRate => (
                 &codes::TENANT_UNLIMITED,
-                "These users can flood the cluster, since they have no rate",
+                "These users can flood the cluster, since they have no rate of requests",
                 "Set requests-per-second and bytes-per-second in cluster.yaml, or run `quorate ctl \
                  quota rate USER --requests COUNT --bytes SIZE`. A trusted user can have a high rate.",
             ),

@@ -390,7 +390,7 @@ fn published(
     let reader = store.reader();
     let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
     let division = Division::default();
-    division.set(reader.auth().tenants().has_limits());
+    division.set(reader.auth().tenants().divides_resources());
     Ok(Published {
         reader: NewestReader::new(reader),
         sizes,

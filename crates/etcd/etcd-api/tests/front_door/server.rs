@@ -89,7 +89,7 @@ impl Memory {
         let mut lessor = Lessor::new(reader.leases().unwrap(), 300);
         lessor.promote(0, 0, 1);
         let division = Division::default();
-        division.set(reader.auth().tenants().has_limits());
+        division.set(reader.auth().tenants().divides_resources());
         Self(Arc::new(Inner {
             division,
             views: Arc::default(),
@@ -266,7 +266,7 @@ impl Memory {
         while store.is_counting_usage() {
             store.count_usage_within(&mut Budget::unlimited()).unwrap();
         }
-        self.0.division.set(store.reader().auth().tenants().has_limits());
+        self.0.division.set(store.reader().auth().tenants().divides_resources());
         *self.0.reader.write().unwrap() = store.reader();
         self.0.watches.publish(&output.revisions);
         let now = self.now_ns();

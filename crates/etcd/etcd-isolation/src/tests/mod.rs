@@ -33,7 +33,7 @@ fn isolated() -> Setup {
     Setup {
         quotas: vec![quota("/blue/", 1 << 20), quota("/red/", 1 << 20)],
         rated_users: ["blue".into(), "red".into()].into(),
-        database_bytes_max: Some(4 << 20),
+        database_bytes_max: Some(16 << 20),
         ..users("red=/red/ blue=/blue/")
     }
 }
@@ -98,9 +98,13 @@ fn limits_that_are_not_in_force_are_reported() {
 
 #[test]
 fn quotas_must_fit_the_cluster_with_their_history() {
-    let expected = "warning quotas-oversold: with their history they may take 5 MiB, and \
-                    quota-backend-bytes is 4 MiB.";
-    assert_eq!(after(|it| it.quotas[0].bytes_max += 1), expected);
+    let expected = "warning quotas-oversold: with their history they may take 17 MiB, and \
+                    quota-backend-bytes is 16 MiB.";
+    assert_eq!(after(|it| it.quotas[0].bytes_max = (7 << 20) + 1), expected);
+    for bytes_max in [(1 << 20) + 1, 7 << 20] {
+        let found = after(|it| it.quotas[0].bytes_max = bytes_max);
+        assert!(found.starts_with("note quotas-oversold: with their history, and the index"));
+    }
     assert!(after(|it| it.quotas[0].bytes_max = u64::MAX).contains("oversold"));
 }
 
@@ -108,6 +112,11 @@ fn quotas_must_fit_the_cluster_with_their_history() {
 fn missing_limit_is_a_warning_only_beside_a_tenant_that_has_it() {
     assert_eq!(after(|it| _ = it.rated_users.pop_last()), "warning unlimited: red.");
     assert_eq!(after(|it| it.rated_users.clear()), "note unlimited: blue; red.");
+    let only_bytes = after(|it| _ = it.users_rated_only_by_bytes.insert("blue".into()));
+    assert_eq!(only_bytes, "warning unlimited: blue.");
+    let mut shared_role = Setup { quotas: vec![quota("/blue/", 1)], ..isolated() };
+    give(&mut shared_role, "blue", "red");
+    assert_eq!(shown(&shared_role), r#"warning unlimited: red (prefix "/red/")."#);
     let only_keys = Quota { keys_max: 1, ..quota("/red/", 0) };
     assert_eq!(after(|it| it.quotas[1] = only_keys), r#"warning unlimited: red (prefix "/red/")."#);
     assert!(after(|it| it.quotas.clear()).starts_with("note unlimited: blue (prefix"));

@@ -46,6 +46,8 @@ pub struct Tenants {
     judges_net_change: bool,
     /// No prefix begins with another.
     quotas: Arc<BTreeMap<Bytes, (Quota, Arc<Gauges>)>>,
+    /// The number of them that have a limit. The others only measure.
+    limiting_quotas: usize,
     rates: Arc<BTreeMap<Bytes, Arc<Pace>>>,
     retired: Arc<BTreeSet<Bytes>>,
     tikv_auth: bool,
@@ -70,6 +72,12 @@ impl Tenants {
     /// Whether any quota or rate is in force.
     pub fn has_limits(&self) -> bool {
         self.is_in_force && !(self.quotas.is_empty() && self.rates.is_empty())
+    }
+
+    /// Whether a principal may hold only its share of a member's resources. A quota that only
+    /// measures its prefix does not cause that.
+    pub fn divides_resources(&self) -> bool {
+        self.is_in_force && (self.limiting_quotas > 0 || !self.rates.is_empty())
     }
 
     /// Whether records exist that the feature level keeps from counting.
@@ -160,7 +168,8 @@ impl Tenants {
         staged: &mut Staged,
         prefix: &[u8],
     ) -> Result<(), AuthError> {
-        Arc::make_mut(&mut self.quotas).remove(prefix).ok_or(AuthError::QuotaNotFound)?;
+        let removed = Arc::make_mut(&mut self.quotas).remove(prefix);
+        self.limiting_quotas -= limiting(&removed.ok_or(AuthError::QuotaNotFound)?.0);
         staged.delete(AUTH, row(QUOTA, prefix));
         Ok(())
     }
@@ -204,7 +213,10 @@ impl Tenants {
     fn insert_quota(&mut self, quota: Quota) {
         let gauges = self.quotas.get(&quota.prefix).map(|(_, gauges)| Arc::clone(gauges));
         let prefix = quota.prefix.clone();
-        Arc::make_mut(&mut self.quotas).insert(prefix, (quota, gauges.unwrap_or_default()));
+        self.limiting_quotas += limiting(&quota);
+        let quotas = Arc::make_mut(&mut self.quotas);
+        let replaced = quotas.insert(prefix, (quota, gauges.unwrap_or_default()));
+        self.limiting_quotas -= replaced.map_or(0, |(quota, _)| limiting(&quota));
     }
 
     fn insert_rate(&mut self, rate: Rate) {
@@ -248,6 +260,10 @@ impl AuthStore {
     }
 }
 
+fn limiting(quota: &Quota) -> usize {
+    usize::from(quota.bytes_max > 0 || quota.keys_max > 0)
+}
+
 fn usage((quota, gauges): &(Quota, Arc<Gauges>)) -> QuotaUsage {
     gauges.usage(quota)
 }
@@ -280,6 +296,23 @@ mod tests {
         assert_eq!(["", &format!("y{longest}")].map(&mut set), [Some(AuthError::QuotaPrefix); 2]);
         assert!((3..QUOTAS_MAX).all(|number| set(&format!("{number:05}")).is_none()));
         assert_eq!([set("/b/"), set("/a/")], [Some(AuthError::TooManyQuotas), None]);
+    }
+
+    #[test]
+    fn quota_that_only_measures_divides_nothing() {
+        let mut staged = staged();
+        let mut tenants = Tenants::default();
+        tenants.note_level(FEATURE_LEVEL_TENANTS);
+        for (bytes_max, keys_max) in [(0, 0), (1, 0), (0, 1), (0, 0), (1, 1)] {
+            let quota = Quota { prefix: "/a/".into(), bytes_max, keys_max };
+            tenants.set_quota(&mut staged, quota).unwrap();
+            assert_eq!(tenants.divides_resources(), bytes_max + keys_max > 0);
+        }
+        assert!(!Tenants::load(&staged).unwrap().divides_resources(), "below its level");
+        tenants.remove_quota(&mut staged, b"/a/").unwrap();
+        assert!(!tenants.divides_resources());
+        tenants.insert_rate(Rate { user: "ann".into(), ..Rate::default() });
+        assert!(tenants.divides_resources());
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl Publication {
             Self::State(reader, size) => {
                 let quota_bytes = shared.config.quota_in_force(reader.storage_settings());
                 shared.state.quota_bytes.store(quota_bytes, Relaxed);
-                shared.state.division.set(reader.auth().tenants().has_limits());
+                shared.state.division.set(reader.auth().tenants().divides_resources());
                 shared.state.reader.store(Arc::clone(&reader));
                 offer(shared, ClientResult::State(reader));
                 shared.state.sizes.total.store(size.total, Relaxed);

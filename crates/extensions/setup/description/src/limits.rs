@@ -79,6 +79,11 @@ impl Limits {
         self.rates.iter().filter(|(_, rate)| **rate != [0; 2]).map(|(user, _)| user.clone())
     }
 
+    /// Those of them whose requests are not limited.
+    pub(crate) fn users_rated_only_by_bytes(&self) -> impl Iterator<Item = String> {
+        self.rates.iter().filter(|(_, rate)| matches!(rate, [0, 1..])).map(|(user, _)| user.clone())
+    }
+
     /// The deletion of a user takes its rate along.
     pub(crate) fn forget_user(&mut self, name: &str) {
         self.rates.remove(name);

@@ -45,6 +45,7 @@ pub fn resulting_setup(declared: &Declaration, access: &Access) -> Result<Setup,
         roles,
         quotas: limits.quotas().collect(),
         rated_users: limits.rated_users().collect(),
+        users_rated_only_by_bytes: limits.users_rated_only_by_bytes().collect(),
         has_tikv_auth: declared.record.tikv_auth.unwrap_or(limits.tikv_auth),
         expects_tenants: true,
         ..Setup::default()

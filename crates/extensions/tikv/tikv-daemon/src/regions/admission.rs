@@ -121,7 +121,7 @@ impl StoreAdmission {
                         is_auth_off: !auth.is_enabled(),
                         feature_level: handle.reader().feature_level()?.into(),
                         auth_revision: auth.revision(),
-                        has_limits: auth.tenants().has_limits(),
+                        has_limits: auth.tenants().divides_resources(),
                     }));
                 }
                 JoinDecision::Refuse(reason) => return Ok(StoreAnswer::Refused(reason)),

@@ -64,7 +64,7 @@ fn tenants_that_can_stop_or_read_each_other_are_warned_of() {
         r#"t1 (prefix "/t1") can read and write keys of t10 (prefix "/t10")"#,
         "10240 MiB, and quota-backend-bytes is 8192 MiB",
         r#"all their keys: t1 (prefix "/t1")."#,
-        "have no rate: t1.",
+        "have no rate of requests: t1.",
         "no quota counts TiKV's keys",
     ] {
         assert_has(&said, words);
