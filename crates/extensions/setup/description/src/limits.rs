@@ -81,7 +81,8 @@ impl Limits {
 
     /// Those of them whose requests are not limited.
     pub(crate) fn users_rated_only_by_bytes(&self) -> impl Iterator<Item = String> {
-        self.rates.iter().filter(|(_, rate)| matches!(rate, [0, 1..])).map(|(user, _)| user.clone())
+        let only_bytes = self.rates.iter().filter(|(_, rate)| rate[0] == 0 && rate[1] > 0);
+        only_bytes.map(|(user, _)| user.clone())
     }
 
     /// The deletion of a user takes its rate along.
