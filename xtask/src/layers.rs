@@ -44,6 +44,7 @@ const BETWEEN_EXTENSIONS: &Pairs = &[
     ("advice", "sites", "`place` moves prefixes between sites"),
     ("advice", "tikv", "`place` moves regions"),
     ("backups", "bft", "a Byzantine-safe member is saved too"),
+    ("backups", "setup", "a repository records the description in force, and a restore compares"),
     ("backups", "tikv", "a backup holds the regions"),
     ("bench", "tikv", "some loads use TiKV's API"),
     ("bft", "console", "it shows its state of consensus"),

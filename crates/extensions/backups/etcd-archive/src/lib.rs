@@ -9,6 +9,7 @@
 //! | `archiver` | finds a member's history, appends segments, and inspects them |
 //! | `writers` | the claims of leaders, which tell a cluster from its copies |
 //! | [`lineage`] | timelines: whose backup is whose, and which one a restore takes |
+//! | [`descriptions`] | the records of `quorate init`'s descriptions, beside the timelines |
 //! | `history_record` | a history's members, size and parent |
 //! | `raise` | a restored cluster's first revision |
 //! | `label` | the token and the members by which a backup names its cluster |
@@ -38,6 +39,7 @@ pub mod codes;
 pub mod copies;
 pub mod copy_expiry;
 mod dating;
+pub mod descriptions;
 mod error;
 mod history_record;
 mod label;

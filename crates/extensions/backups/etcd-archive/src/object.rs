@@ -49,6 +49,9 @@ pub(crate) struct Head {
     /// The size of a compressed body once it is expanded; 0 if it is not compressed.
     #[prost(uint64, tag = "15")]
     pub(crate) expanded_bytes: u64,
+    /// The part of a description's record that is readable without the key.
+    #[prost(bytes = "vec", tag = "16")]
+    pub(crate) summary: Vec<u8>,
 }
 
 /// An object whose checksum is right.

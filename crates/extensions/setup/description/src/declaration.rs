@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::{Access, Past, Record};
 
 const FORMAT: u64 = 1;
+const UNSEEN_WAY_OUT: &str = "choose a restore point that your key decrypts. In cluster.yaml, review \
+    users, hosts and mode, replace the numbers in authorities with the next one, and raise \
+    certificates and backup-key to those in this id. Then run `quorate init` again with --supersede";
 /// The size limit of `description.yaml`.
 pub const DECLARATION_BYTES_MAX: usize = 16 << 20;
 
@@ -40,6 +43,33 @@ pub enum Refusal {
         own_serial: u64,
         /// The cluster's record.
         record: Box<Record>,
+    },
+    /// As [`Self::Outdated`], but only the summary of the record could be read.
+    #[error(
+        "this directory of `quorate init` lacks the description in force, which has the serial \
+         number {serial} (the directory has {own_serial}), so it could bring back retired users and \
+         replaced keys. Use the directory that made that change. To see that description, give its \
+         backup key with --decrypt-with. If both are lost, {UNSEEN_WAY_OUT} {}",
+        id.escape_debug()
+    )]
+    OutdatedUnseen {
+        /// The serial number of the declaration.
+        own_serial: u64,
+        /// That of the record.
+        serial: u64,
+        /// The value of `--supersede`.
+        id: String,
+    },
+    /// The newest backup, which alone has the record, is encrypted to another key.
+    #[error(
+        "the backup key does not decrypt the newest backup, so this directory of `quorate init` may \
+         lack the description in force, and bring back retired users and replaced keys. Use the \
+         newer directory and its backup.key. If they are lost, {UNSEEN_WAY_OUT} {}",
+        id.escape_debug()
+    )]
+    LacksBackupKey {
+        /// The value of `--supersede`.
+        id: String,
     },
     /// The declaration trusts the CA of this number, which the cluster has retired.
     #[error(
@@ -151,13 +181,25 @@ impl Declaration {
     pub(crate) fn predecessors(&self, access: &Access) -> Result<Vec<Record>, Refusal> {
         let records = Record::all_in(access, &self.record.token)?;
         for record in &records {
-            if !self.changes.contains(&record.change) && record.serial >= self.past.superseded {
-                let record = Box::new(record.clone());
-                return Err(Refusal::Outdated { own_serial: self.record.serial, record });
+            if !self.follows(record) {
+                return Err(self.outdated_by(record));
             }
             self.record.check_keys(record)?;
         }
         Ok(records)
+    }
+
+    /// Whether its directory has made or superseded the change of `record`.
+    pub(crate) fn follows(&self, record: &Record) -> bool {
+        self.has_change(&record.change) || record.serial < self.past.superseded
+    }
+
+    pub(crate) fn has_change(&self, id: &str) -> bool {
+        self.changes.iter().any(|it| it == id)
+    }
+
+    pub(crate) fn outdated_by(&self, record: &Record) -> Refusal {
+        Refusal::Outdated { own_serial: self.record.serial, record: Box::new(record.clone()) }
     }
 
     /// Checks that this declaration may follow the cluster's record.

@@ -6,7 +6,8 @@
 //!
 //! The cluster keeps a [`Record`] of the declaration in a reserved role. Roles are replicated, are
 //! changed by root alone, and are in every backup and in the archive's feed, in every mode and at
-//! every feature level. The formats are in `docs/formats/init.md`.
+//! every feature level. A repository keeps the records too, as [`SavedRecord`]s. The formats are in
+//! `docs/formats/init.md`.
 
 mod access;
 mod declaration;
@@ -14,6 +15,7 @@ mod limits;
 mod past;
 mod reconcile;
 mod record;
+mod repository;
 mod supersede;
 mod tenant;
 #[cfg(test)]
@@ -26,5 +28,6 @@ pub use self::{
     past::Past,
     reconcile::{reconcile, resulting_setup, summary},
     record::{Deployment, RECORD_ROLE, Record},
+    repository::SavedRecord,
     tenant::{Tenant, TikvKeys, TikvRights},
 };

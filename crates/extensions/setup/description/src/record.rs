@@ -84,15 +84,16 @@ impl Deployment {
 impl Record {
     /// The records of the cluster with this token, newest first. An interrupted change leaves two.
     pub(crate) fn all_in(access: &Access, token: &str) -> Result<Vec<Self>, Refusal> {
-        let decode = |permission: &Permission| {
-            let json = permission.key.strip_prefix(KEY_START.as_bytes());
-            json.and_then(|it| serde_json::from_slice(it).ok()).ok_or(Refusal::Unreadable)
-        };
+        let decode = |it| Self::of_permission(it).ok_or(Refusal::Unreadable);
         let permissions = access.roles.get(RECORD_ROLE).into_iter().flatten();
         let mut records = permissions.map(decode).collect::<Result<Vec<Self>, _>>()?;
         records.retain(|it| it.token == token);
         records.shared_sort_by_key(|it| u64::MAX - it.serial);
         Ok(records)
+    }
+
+    pub(crate) fn of_permission(permission: &Permission) -> Option<Self> {
+        Self::from_json(permission.key.strip_prefix(KEY_START.as_bytes())?)
     }
 
     pub(crate) fn prefix_of(&self, user: &str) -> Option<&String> {
@@ -136,7 +137,7 @@ impl Record {
 
     /// The permission that stores this record. It lets a holder read one key that no client uses.
     pub(crate) fn permission(&self) -> Permission {
-        let key = format!("{KEY_START}{}", serde_json::json!(self));
+        let key = format!("{KEY_START}{}", self.to_json());
         Permission { perm_type: Type::Read.into(), key: key.into(), ..Permission::default() }
     }
 

@@ -41,7 +41,8 @@ impl Record {
         {
             "raft".clone_into(&mut deployment.mode);
         }
-        if lost.supersede_id() != id {
+        // The id of a record that could not be decrypted covers only its summary.
+        if lost.supersede_id() != id && lost.summary().supersede_id() != id {
             return Err(Refusal::Disagrees);
         }
         self.check_keys(&lost)?;

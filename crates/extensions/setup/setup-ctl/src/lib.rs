@@ -38,7 +38,11 @@ enum Verb {
     },
 }
 
-fn read(file: &Path) -> anyhow::Result<Declaration> {
+/// Reads a `description.yaml`.
+///
+/// # Errors
+/// The file cannot be read, or is another file.
+pub fn read(file: &Path) -> anyhow::Result<Declaration> {
     let context = || format!("read {}", file.display());
     let mut bytes = Vec::new();
     File::open(file)

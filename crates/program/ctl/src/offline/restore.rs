@@ -118,8 +118,8 @@ pub struct RestoreArgs {
 /// The flags by which the steps of `quorate init` bring their description into force.
 #[derive(Debug, Args)]
 struct DescriptionArgs {
-    /// Give the users the rights in this description.yaml, which `quorate init` wrote. Refuse a
-    /// backup that was made under a later description
+    /// Give the users the rights in this description.yaml, which `quorate init` wrote. Refuse it
+    /// if the backup or a repository shows a later description
     #[arg(long, value_name = "FILE")]
     description: Option<PathBuf>,
     /// Refuse a backup whose cluster wrote to a repository other than the one in --description
@@ -237,6 +237,11 @@ impl RestoreArgs {
             )));
         }
         Ok(())
+    }
+
+    /// The file of `--description`.
+    pub fn description_file(&self) -> Option<&Path> {
+        self.described.description.as_deref()
     }
 
     /// Whether the new cluster runs `--consensus bft`.

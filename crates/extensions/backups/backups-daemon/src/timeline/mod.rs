@@ -1,4 +1,5 @@
 //! The task that keeps the cluster's timeline recorded, and looks for rivals in its repositories.
+//! It also puts the description in force there, if `quorate init` has given the cluster one.
 //!
 //! | Module | Topic |
 //! |---|---|
@@ -8,10 +9,12 @@
 mod cluster;
 mod repository;
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context;
+use quorate_age::BackupRecipients;
 use quorate_assembly::{Attachments, Process};
+use quorate_description::Record as Description;
 use quorate_duties::BackgroundTask;
 use quorate_etcd_api::{
     backend::{ServerError, layers::LayerFuture},
@@ -43,6 +46,8 @@ struct Keeper {
     token: String,
     /// `None` without a schedule.
     early: Option<Arc<EarlyBackup>>,
+    /// The file of the backups' public keys.
+    encrypt_to: Option<PathBuf>,
 }
 
 /// See [`Timeline::stated_token`].
@@ -64,6 +69,7 @@ pub(crate) fn begin(
         repositories: Repository::all(&process.ports, schedule)?.into(),
         token: stated_token(&process.config),
         early: schedule.dir.as_ref().map(|_| Arc::clone(early)),
+        encrypt_to: schedule.encrypt_to.clone(),
     };
     if !keeper.repositories.is_empty() {
         let repositories = Arc::clone(&keeper.repositories);
@@ -93,12 +99,13 @@ impl Keeper {
             }
             // A proposal fails during an election, and the next turn repeats it.
             let Ok(timeline) = self.cluster.record().await else { continue };
+            let state = (timeline, self.cluster.reader().auth().revision());
             let is_due = looked
                 .as_ref()
-                .is_none_or(|(known, at)| *known != timeline || self.runtime.elapsed(*at) >= pause);
+                .is_none_or(|(known, at)| *known != state || self.runtime.elapsed(*at) >= pause);
             if is_due && !self.cluster.is_drill() {
                 self.look().await;
-                looked = Some((timeline, self.runtime.now()));
+                looked = Some((state, self.runtime.now()));
             }
         }
     }
@@ -110,6 +117,26 @@ impl Keeper {
                 tracing::debug!(error = format!("{error:#}"), "the timelines were not compared");
             }
         }
+        if let Err(error) = self.put_descriptions() {
+            tracing::debug!(error = format!("{error:#}"), "the description was not recorded");
+        }
+    }
+
+    /// Puts the description in force into each repository that lacks it.
+    fn put_descriptions(&self) -> anyhow::Result<()> {
+        let descriptions = Description::stored_in(self.cluster.reader().auth());
+        if descriptions.is_empty() || self.repositories.is_empty() || self.cluster.is_standby() {
+            return Ok(());
+        }
+        let lineage = self.cluster.current()?.map_or(0, |it| it.id.lineage);
+        let recipients = self.encrypt_to.as_deref().map(BackupRecipients::read).transpose()?;
+        // A repository that fails does not keep the record from the other.
+        let mut outcome = Ok(());
+        for repository in &*self.repositories {
+            let put = repository.put_descriptions(lineage, &descriptions, recipients.as_ref());
+            outcome = outcome.and(put);
+        }
+        outcome
     }
 
     async fn claim(&self) -> anyhow::Result<TimelineReply> {
@@ -133,11 +160,18 @@ impl Keeper {
     }
 
     async fn save_users(&self) -> anyhow::Result<TimelineReply> {
-        let Some(early) = self.early.as_ref().filter(|_| !self.cluster.is_drill()) else {
+        if self.repositories.is_empty() || self.cluster.is_drill() {
             return Ok(TimelineReply::default());
-        };
+        }
         self.cluster.catch_up().await?;
-        let is_saving = early.ask(self.cluster.reader().auth().revision())?;
+        let revision = self.cluster.reader().auth().revision();
+        let is_saving = self.early.as_ref().map_or(Ok(false), |it| it.ask(revision))?;
+        if !is_saving {
+            self.cluster.record().await?;
+            let keeper = self.clone();
+            let job = self.runtime.spawn_blocking("description", move || keeper.put_descriptions());
+            job.context("start a thread")?.await.context("a panic")??;
+        }
         Ok(TimelineReply { is_saving, ..TimelineReply::default() })
     }
 }

@@ -1,4 +1,4 @@
-//! One repository as a running member sees it: its own record there, rivals, and claims.
+//! One repository as a running member sees it: its own records there, rivals, and claims.
 
 use std::{
     path::PathBuf,
@@ -10,12 +10,15 @@ use std::{
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
+use quorate_age::BackupRecipients;
 use quorate_archive_target::{Directory, Target, TargetUrl};
 use quorate_assembly::Ports;
+use quorate_description::Record as Description;
 use quorate_duties::{HealthFinding, Severity};
 use quorate_etcd_archive::{
     ScheduledFile,
     codes::BACKUP_RIVAL,
+    descriptions::DescriptionName,
     lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing},
 };
 use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Timeline};
@@ -176,6 +179,23 @@ impl Repository {
             }
         };
         Ok(Some(Conflict { finding: finding(&what), disputes: ledger.disputes(&own), ledger }))
+    }
+
+    /// Records the descriptions of a cluster of `lineage`.
+    pub(super) fn put_descriptions(
+        &self,
+        lineage: u64,
+        descriptions: &[Description],
+        recipients: Option<&BackupRecipients>,
+    ) -> Result<()> {
+        for record in descriptions {
+            let summary = record.summary().to_json();
+            let name =
+                DescriptionName::new(&record.token, lineage, record.serial, summary.as_bytes());
+            name.put(&*self.target(), recipients, summary.as_bytes(), record.to_json().as_bytes())
+                .with_context(|| format!("record the description in {}", self.shown))?;
+        }
+        Ok(())
     }
 
     /// Makes `own` production here, and describes the result.

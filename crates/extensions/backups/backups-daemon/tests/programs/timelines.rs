@@ -396,3 +396,68 @@ fn cluster_below_the_feature_level_of_timelines_reports_that_its_restore_needs_a
     ctl_at_last(&second.endpoint, &["upgrade", "finalize", "6"]);
     second.await_rival(false);
 }
+
+/// A cluster of `init` that has retired the user `guest`, and has stopped. `older.yaml` is its
+/// description from before that, and the result is a restore point of that time.
+fn retire_user(home: &Path, flags: &str, has_new_key: bool) -> String {
+    let port = free_ports();
+    let place = format!("--hosts=a=127.0.0.1:{port} --backup-to={}/saved", text(home));
+    run(home, &format!("init prod --in-place --clients=app,guest {place} {flags}")).unwrap();
+    let start = || Program::start_in(home, "server --config-file=prod/hosts/a/quorate.yaml");
+    let root = format!(
+        "--endpoints=https://127.0.0.1:{port} --cacert=prod/clients/root/ca.crt \
+         --cert=prod/clients/root/tls.crt --key=prod/clients/root/tls.key"
+    );
+    let apply_and_save = |name: &str| {
+        wait_for(|| run(home, &format!("ctl {root} apply prod/description.yaml")));
+        wait_for(|| run(home, &format!("ctl {root} put key {name}")));
+        let save = format!("backup save saved --keep {name}");
+        run(home, &format!("{save} {root} --encrypt-to prod/backup.pub")).unwrap();
+    };
+    let member = start();
+    apply_and_save("early");
+    assert!(member.end(Signal::TERM).success());
+    fs::copy(home.join("prod/description.yaml"), home.join("older.yaml")).unwrap();
+    fs::copy(home.join("prod/backup.key"), home.join("older.key")).unwrap();
+    let path = home.join("prod/cluster.yaml");
+    let edit = |line: &str| match line.split_once(':') {
+        Some(("users", _)) => "users: [app]\n".to_owned(),
+        Some(("backup-key", _)) if has_new_key => "backup-key: 2\n".to_owned(),
+        _ => format!("{line}\n"),
+    };
+    fs::write(&path, fs::read_to_string(&path).unwrap().lines().map(edit).collect::<String>())
+        .unwrap();
+    let member = start();
+    wait_for(|| run(home, &format!("ctl {root} get key")));
+    run(home, "init prod").unwrap();
+    assert!(member.end(Signal::TERM).success());
+    let member = start();
+    apply_and_save("late");
+    assert!(member.end(Signal::TERM).success());
+    fs::remove_dir_all(home.join("prod/hosts/a/data")).unwrap();
+    "--copy early --config-file prod/hosts/a/quorate.yaml".to_owned()
+}
+
+#[test]
+fn outdated_description_is_refused_by_the_record_or_else_by_the_newest_backup() {
+    for (flags, has_new_key) in [("", false), ("--consensus=accountable", true)] {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        let early = retire_user(home, flags, has_new_key);
+        let copied = Command::new("cp").current_dir(home).args(["-a", "saved", "mirror"]).status();
+        assert!(copied.unwrap().success());
+        let restore = |files: &str| run(home, &format!("backup restore mirror {early} {files}"));
+        let older = "--description older.yaml --decrypt-with older.key";
+        let shown = if has_new_key { "give its backup key" } else { "retired users: [\"guest\"]" };
+        // The configuration's repository has the record that the source lacks.
+        fs::remove_dir_all(home.join("mirror/descriptions")).unwrap();
+        let refusal = restore(&format!("{older} --dry-run")).unwrap_err();
+        assert!(refusal.contains("--supersede 2-") && refusal.contains(shown), "{refusal}");
+
+        fs::remove_dir_all(home.join("saved/descriptions")).unwrap();
+        let shown = if has_new_key { "--supersede unread-" } else { "--supersede 2-" };
+        let refusal = restore(older).unwrap_err();
+        assert!(refusal.contains(shown), "{refusal}");
+        restore("--description prod/description.yaml --decrypt-with prod/backup.key").unwrap();
+    }
+}

@@ -72,6 +72,11 @@ impl Backup {
         }
     }
 
+    /// The lineage of its timeline; 0 if it has none.
+    pub fn lineage(&self) -> u64 {
+        self.timeline.map_or(0, |id| id.lineage)
+    }
+
     /// A copy in a repository.
     pub fn of_copy(copy: &FullCopy) -> Self {
         let end = Point { index: copy.index, revision: copy.revision, time_ms: copy.time_ms() };

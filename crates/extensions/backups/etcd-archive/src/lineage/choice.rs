@@ -4,7 +4,7 @@
 //! with the highest log index. An earlier restore point is taken from the nearest timeline of the
 //! same lineage that has it. In doubt the choice is refused, and the operator names a backup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_etcd_kv::{Timeline, TimelineId};
 use quorate_sorted::SharedSort;
@@ -98,6 +98,15 @@ impl Inventory {
         let selected = self.ledger.selected(owner.map(|it| it.label.token.as_str()));
         let is_own = |it: &&Backup| it.timeline.is_some_and(|id| selected.contains(&id));
         self.backups.iter().filter(is_own).chain(legacy::of_cluster(self, owner)).collect()
+    }
+
+    /// The newest backup of each lineage of the cluster of `owner`, whichever is production. The
+    /// backups without a timeline count as the lineage 0.
+    pub fn newest_of_lineages(&self, owner: &Owner) -> BTreeMap<u64, &Backup> {
+        let mut all = self.of_cluster(Some(owner));
+        all.retain(|it| !it.ranges.is_empty());
+        all.shared_sort_by_key(|it| (it.timeline.map(|id| id.number), order(it.end)));
+        all.into_iter().map(|it| (it.lineage(), it)).collect()
     }
 
     /// For each cluster that may still be writing, the backups that show whether it does.

@@ -3,6 +3,7 @@
 mod ancestry;
 mod compression;
 mod copies;
+mod descriptions;
 mod forks;
 mod inspect;
 mod operator_model;

@@ -1,5 +1,6 @@
 //! Reconciliations, applied to a real key space.
 
+mod repository;
 mod tenants;
 
 use quorate_engine::MemoryEngine;

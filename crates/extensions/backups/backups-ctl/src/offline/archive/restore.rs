@@ -31,6 +31,7 @@ use super::{
 };
 use crate::encryption::Decrypt;
 use crate::loader::{Loader, skip_regions};
+use crate::offline::backup::description;
 
 #[derive(Debug, Args)]
 #[command(
@@ -88,6 +89,7 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     surroundings.add_timelines(&Ledger::read(&*target).context("read the timelines")?);
     surroundings.add_source(Arc::clone(&target));
     let catalog = choose(&catalogs, args.goal.history.as_deref())?;
+    description::check_archive(&args.restore, url, catalog.history(), goal)?;
     let point = RestorePoint { shown: url, target, catalog, goal };
     restore(args, member, point, &surroundings, &|_| Ok(()))
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_archive_target::Target;
 use quorate_cli_common::logging::{self, LogConfig, LogFormat};
 use quorate_ctl::{
+    backup_keys::DecryptionArgs,
     backup_scratch::{check_room, scratch_engine},
     backup_source::{BeforeCompaction, Origin, PointInTime, Reach, RestoredKeys, SourceArgs},
     offline::restore::open_keys,
@@ -50,7 +51,7 @@ pub(crate) fn restore_keys(
     let goal = match (reach, &source.target) {
         (Reach::Changes(_), Some(target)) if copy.is_none() && !source.histories.is_empty() => {
             let catalog = archive::choose(&source.histories, history)?;
-            return of_history(args, &**target, catalog, reach, dir, observe);
+            return of_history(&args.decryption, &**target, catalog, reach, dir, observe);
         }
         // A copy has older revisions too, which the caller may read.
         _ if is_single || copy.is_some() => None,
@@ -64,7 +65,7 @@ pub(crate) fn restore_keys(
     };
     match choose(&source, Wanted { goal, history, copy, owner: None })? {
         Choice::History(target, catalog, _) => {
-            of_history(args, &**target, catalog, reach, dir, observe)
+            of_history(&args.decryption, &**target, catalog, reach, dir, observe)
         }
         Choice::Copy(copy) => {
             if let Reach::State(Some(Goal::Time(time_ms))) = reach {
@@ -75,22 +76,26 @@ pub(crate) fn restore_keys(
                     copy.name
                 );
             }
-            of_copy(args, copy, dir)
+            of_copy(&args.decryption, copy, dir)
         }
     }
 }
 
-fn of_copy(args: &SourceArgs, copy: &SavedCopy, dir: &Path) -> Result<RestoredKeys> {
+pub(super) fn of_copy(
+    decryption: &DecryptionArgs,
+    copy: &SavedCopy,
+    dir: &Path,
+) -> Result<RestoredKeys> {
     let name = copy.name.clone();
     ensure!(
-        !copy.is_encrypted || args.decryption.is_given(),
+        !copy.is_encrypted || decryption.is_given(),
         "{name} is encrypted: give its private key with --decrypt-with FILE"
     );
     let mut warnings: Vec<_> = copy.gaps.iter().chain(&copy.warnings).cloned().collect();
-    if !copy.is_encrypted && args.decryption.is_given() {
+    if !copy.is_encrypted && decryption.is_given() {
         warnings.push(format!("{name} is not encrypted"));
     }
-    let decryption = args.decryption.only_if(copy.is_encrypted);
+    let decryption = decryption.only_if(copy.is_encrypted);
     let (files, _download) = copy.files(&decryption, dir, check_room)?;
     let file =
         files.keys.with_context(|| format!("{name} has only regions, and none of etcd's keys"))?;
@@ -107,15 +112,15 @@ fn of_copy(args: &SourceArgs, copy: &SavedCopy, dir: &Path) -> Result<RestoredKe
     })
 }
 
-fn of_history(
-    args: &SourceArgs,
+pub(super) fn of_history(
+    decryption: &DecryptionArgs,
     target: &dyn Target,
     catalog: &Catalog,
     reach: Reach<Goal>,
     dir: &Path,
     observe: BeforeCompaction<'_>,
 ) -> Result<RestoredKeys> {
-    let identities = args.decryption.identities()?;
+    let identities = decryption.identities()?;
     let mut warnings = Vec::new();
     let goal = match reach {
         Reach::State(goal) => goal.unwrap_or(Goal::Latest),

@@ -7,6 +7,7 @@
 mod age;
 mod choice;
 mod copy;
+pub(super) mod description;
 mod expire;
 pub(super) mod keys;
 mod list;

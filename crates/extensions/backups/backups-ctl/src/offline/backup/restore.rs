@@ -24,6 +24,7 @@ use quorate_etcd_proto::etcdserverpb::Member;
 use super::{
     choice::{Choice, Wanted, choose},
     copy::{Place, SavedCopy},
+    description::{self, Restored},
     source::Source,
 };
 use crate::offline::{
@@ -39,6 +40,9 @@ use crate::offline::{
 
 /// The name of a backup outside any repository. Its path may differ between hosts.
 const FILE_SOURCE: &str = "a file";
+
+const OUTDATED_KEY: &str = "This directory of `quorate init` may be an older copy: use the newer \
+    one. If it is lost, give a --to-time before the backup key was replaced";
 
 const EXAMPLES: &str =
     "Run it for every member of the new cluster, with the same source and restore point.
@@ -77,7 +81,17 @@ pub(in crate::offline) struct BackupRestoreArgs {
     archive: ArchiveRestoreArgs,
 }
 
-pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(), CliError> {
+pub(super) fn run(args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(), CliError> {
+    let is_from_init = args.archive.restore.description_file().is_some();
+    match restore(args, read_config) {
+        Err(CliError::Failed(error)) if is_from_init && description::is_wrong_key(&error) => {
+            Err(anyhow!("{error:#}. {OUTDATED_KEY}").into())
+        }
+        outcome => outcome,
+    }
+}
+
+fn restore(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(), CliError> {
     let [location] = args.archive.restore.file.as_slice() else {
         return Err(bad_arguments(
             "backup restore takes one argument: a file, directory or bucket",
@@ -120,10 +134,26 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         Some((owner, backup)) => confirm(owner, backup, keys),
         None => Ok(()),
     };
-    if let Some((member, chosen)) = configured.as_ref().zip(chosen)
-        && wanted.goal.is_none_or(|goal| goal == Goal::Latest)
-    {
-        warn_of_newer(member, owner.as_ref(), &source, chosen);
+    let is_latest = wanted.goal.is_none_or(|goal| goal == Goal::Latest);
+    let places = configured.iter().flat_map(|it| &it.backup_places);
+    let places: Vec<_> = places.filter(|(_, place)| Path::new(place) != location).collect();
+    let open = |(key, place): &&(&'static str, String)| {
+        Source::open(Path::new(place)).ok().map(|other| (*key, other))
+    };
+    // Listing a repository takes long, so the others are opened only for these two purposes.
+    let is_compared = (chosen.is_some() && is_latest) || args.restore.description_file().is_some();
+    let others: Vec<_> = places.iter().filter(|_| is_compared).filter_map(open).collect();
+    let backup = source.inventory.get(choice.name());
+    let is_whole = matches!(choice, Choice::Copy(_)) || (is_latest && until_index.is_none());
+    let places = places.iter().map(|(_, place)| Path::new(place));
+    description::check(
+        &args.restore,
+        &places.chain([location.as_path()]).collect::<Vec<_>>(),
+        &others.iter().map(|(_, other)| other).chain([&source]).collect::<Vec<_>>(),
+        Restored { backup, is_whole, is_dry },
+    )?;
+    if let Some(chosen) = chosen.filter(|_| is_latest) {
+        warn_of_newer(&others, owner.as_ref(), chosen);
     }
     let surroundings = surroundings(&args, configured.as_ref(), is_described, &source, &choice);
     let (target, catalog, goal) = match choice {
@@ -168,16 +198,10 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
 }
 
 /// Warns if the source is a mirror or a former repository, and the configuration's own is ahead.
-fn warn_of_newer(
-    member: &ConfiguredMember,
-    owner: Option<&Owner>,
-    source: &Source,
-    chosen: &Backup,
-) {
+fn warn_of_newer(others: &[(&str, Source)], owner: Option<&Owner>, chosen: &Backup) {
     let position = |it: &Backup| (it.timeline.map(|id| id.number), it.end.revision, it.end.index);
-    for (key, place) in member.backup_places.iter().filter(|(_, place)| *place != source.shown) {
-        if let Ok(other) = Source::open(Path::new(place))
-            && let Ok(newest) = other.inventory.choose(owner, Goal::Latest)
+    for (key, other) in others {
+        if let Ok(newest) = other.inventory.choose(owner, Goal::Latest)
             && position(newest) > position(chosen)
         {
             output::complain(format_args!(
@@ -301,8 +325,9 @@ impl CopyRestore<'_> {
             args.restore.check_vacant()?;
         }
         // A repository or a schedule may have both kinds, and the operator has not named this file.
-        if copy.time_ms.is_some() && !copy.is_encrypted && args.restore.member.decryption.is_given()
-        {
+        // With a description, the key is also for the repository's record of it.
+        let may_be_plain = copy.time_ms.is_some() || args.restore.description_file().is_some();
+        if may_be_plain && !copy.is_encrypted && args.restore.member.decryption.is_given() {
             output::complain(format_args!("Warning: {} is not encrypted", copy.name));
             args.restore.member.decryption = args.restore.member.decryption.only_if(false);
         }
