@@ -33,7 +33,7 @@ pub fn status_of(error: &ServerError) -> Status {
 fn tag_of(error: &ServerError) -> Option<CauseTag> {
     Some(match error {
         ServerError::Witness => CauseTag::Witness,
-        ServerError::CatchingUp(_) => CauseTag::CatchingUp,
+        ServerError::CatchingUp(_) | ServerError::RestoreUnfinished(_) => CauseTag::CatchingUp,
         ServerError::Request(RequestError::Standby(StandbyRefusal::Loading)) => {
             CauseTag::StandbyLoading
         }
@@ -100,6 +100,7 @@ fn untagged_status(error: &ServerError) -> Status {
         ServerError::ViewTakenBack
         | ServerError::Damaged(_)
         | ServerError::PermissionsChanged
+        | ServerError::RestoreUnfinished(_)
         | ServerError::CatchingUp(_) => {
             return Status::new(Code::Unavailable, format!("etcdserver: {error}"));
         }

@@ -3,7 +3,7 @@
 //! Source of the permissions: etcd `server/etcdserver/apply/auth.go`,
 //! `server/etcdserver/api/v3rpc/maintenance.go`.
 
-use quorate_calls::{Audit, MethodSpec, Rules, rules};
+use quorate_calls::{Audit, MethodSpec, Rules, Witness, rules};
 
 /// The response header by which a signing proxy marks the answer of a single member.
 pub const UNCONFIRMED_HEADER: &str = "quorate-unconfirmed";
@@ -225,6 +225,31 @@ impl Method {
         matches!(self, Self::HealthCheck | Self::HealthList | Self::HealthWatch)
     }
 
+    /// Whether it is answered while a restore keeps clients out. These are the calls with which an
+    /// operator sees what is missing, and mends it.
+    pub fn serves_unfinished_restore(self) -> bool {
+        self.rules().witness == Witness::Serves
+            || matches!(
+                self,
+                Self::MemberAdd
+                    | Self::MemberRemove
+                    | Self::MemberUpdate
+                    | Self::MemberPromote
+                    | Self::MoveLeader
+                    | Self::Hash
+                    | Self::HashKv
+                    | Self::AuthStatus
+                    | Self::Authenticate
+                    | Self::UserGet
+                    | Self::UserList
+                    | Self::RoleGet
+                    | Self::RoleList
+                    | Self::ClientsList
+                    | Self::SettingsCall
+                    | Self::TenantsList
+            )
+    }
+
     /// Whether its client sends more than one message.
     #[inline]
     pub fn is_request_stream(self) -> bool {
@@ -240,7 +265,7 @@ impl Method {
 
 #[cfg(test)]
 mod tests {
-    use quorate_calls::{Namespace, Permission, Witness};
+    use quorate_calls::{Namespace, Permission};
     use quorate_etcd_proto::schema;
 
     use super::*;
@@ -263,6 +288,15 @@ mod tests {
         for method in Method::ALL.iter().filter(|it| roles.contains(&it.rules().permission)) {
             assert!(method.is_audited(), "{method:?}");
             assert_eq!(method.rules().witness, Witness::Refuses, "{method:?}");
+        }
+    }
+
+    #[test]
+    fn unfinished_restore_serves_no_keys_leases_or_backups() {
+        for method in Method::ALL.iter().filter(|it| it.serves_unfinished_restore()) {
+            assert_ne!(method.rules().namespace, Namespace::Prefixed, "{method:?}");
+            assert_ne!(method.rules().permission, Permission::Backup, "{method:?}");
+            assert_ne!(method.names().0, "etcdserverpb.Lease", "{method:?}");
         }
     }
 

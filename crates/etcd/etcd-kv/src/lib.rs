@@ -70,7 +70,8 @@ pub use budget::Budget;
 pub use cluster::account::AccountRecords;
 pub use cluster::feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY,
-    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
+    FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS,
+    FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
 };
 pub use cluster::member::{MemberDirectories, MemberDirectory};
 pub use cluster::member_info::{MemberAttributes, MemberInfo};
@@ -87,6 +88,7 @@ pub use cluster::store_table::{
 pub use cluster::timeline::{
     TIMELINE_PATH, TIMELINE_SETTING, Timeline, TimelineId, TimelineReply, TimelineRequest,
 };
+pub use cluster::unfinished_restore::{UNFINISHED_RESTORE_SETTING, UnfinishedRestore};
 pub use command::author::{AUTHOR_FIELD_BYTES_MAX, Requester, author_of, split_author};
 pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, kind::CommandKind};
 pub use cost::work::{CommandWork, WorkKind};

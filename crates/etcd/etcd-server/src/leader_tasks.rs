@@ -30,7 +30,7 @@ use crate::maintenance::{
 use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::repair::DamageWatch;
 use crate::shared::{MachineInput, Shared, standby_seen};
-use crate::{leases, members, new_cluster, readiness, room};
+use crate::{leases, members, new_cluster, readiness, room, unfinished_restore};
 
 /// The disk space held for old views, in quotas, above which clients lose them. One whole state
 /// with the engine's overhead fits, unless keys and values are very small.
@@ -116,7 +116,9 @@ impl LeaderTasks {
 
     /// Revokes and checkpoints a few of the leases that are due, if this member leads.
     pub fn step_leases(&mut self) {
-        let leads = self.shared.replica.status.leads();
+        // No client can renew a lease while a restore keeps them out.
+        let is_open = !self.shared.state.reader.load().unfinished_restore().awaits_members;
+        let leads = self.shared.replica.status.leads().filter(|_| is_open);
         self.has_lease_backlog =
             leads.is_some_and(|term| leases::expire_and_checkpoint(&self.shared, term));
     }
@@ -139,6 +141,7 @@ impl LeaderTasks {
         config.features().has(Feature::Regions)
             || replica.status.leader().is_none()
             || !readiness.serves()
+            || state.reader.load().unfinished_restore().awaits_members
             || host.log_busy_for().is_some()
             || state.reader.load().is_out_of_space()
             || self.damage_watch.is_repairing()
@@ -176,11 +179,12 @@ impl LeaderTasks {
         standby_seen::tick(&self.shared);
         let leads = self.shared.replica.status.leads();
         self.step_leases();
-        if leads.is_some() {
+        if let Some(term) = leads {
             self.ticks = self.ticks.wrapping_add(1);
             changes::set_lease(&self.shared);
             changes::promote_ready(&self.shared, self.ticks);
             members::forget_removed(&self.shared);
+            unfinished_restore::finish(&self.shared, term);
         }
         let reader = self.shared.state.reader.load();
         let now = self.shared.host.clock.now();

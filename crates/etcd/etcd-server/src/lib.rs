@@ -28,6 +28,7 @@
 //! | `apply` | the state machine, and the order in which its results become visible |
 //! | `repair` | fetches damaged key ranges of the state from the peers |
 //! | `upgrade`, `new_cluster` | the feature level |
+//! | `unfinished_restore` | keeps clients out until a restored cluster has a majority |
 //! | `peer_calls` | serves calls between members |
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
 //! | `room` | full disks: which member pauses, and when the cluster refuses growth |
@@ -66,6 +67,7 @@ mod start;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod unfinished_restore;
 mod upgrade;
 
 pub use apply::{ApplyLoop, KvMachine};

@@ -61,6 +61,10 @@ crate::finding_codes! {
         "A member's connections are refused.",
         "The logs of both sides name the cause. Check its peer URL, its certificate and --initial-cluster-token.";
 
+    RESTORE_UNFINISHED = "restore-unfinished",
+        "The cluster was made by `quorate backup restore`, and refuses clients until a majority of its members has the data and its regions are loaded and verified.",
+        "Start all members, with `--tikv` if the backup has regions, and wait. If the finding names a refusal, run `quorate ctl region backup restore FILE` on the file that it names, and then delete that file.";
+
     UPGRADE_UNFINISHED = "upgrade-unfinished",
         "The cluster's feature level is below this release's, so newer features are off and a rollback is still possible.",
         "When all members run this release and you will not go back, run `quorate ctl upgrade finalize`.";

@@ -59,6 +59,9 @@ pub enum ServerError {
     /// The member has not caught up since its start, for this reason; nothing was done.
     #[error("member is catching up: {0}")]
     CatchingUp(String),
+    /// The cluster was restored, and waits for this before it serves clients; nothing was done.
+    #[error("the restore is unfinished: {0}")]
+    RestoreUnfinished(String),
     /// A queue is full; nothing was done.
     #[error("too many requests")]
     TooManyRequests,

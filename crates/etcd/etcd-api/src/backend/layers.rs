@@ -21,6 +21,14 @@ pub trait BackendLayers: Send + Sync {
         Ok(())
     }
 
+    /// Checks that the restore which made the cluster, if any, lets clients in. It is cheap if so.
+    ///
+    /// # Errors
+    /// [`ServerError::RestoreUnfinished`].
+    fn admit_client(&self) -> Result<(), ServerError> {
+        Ok(())
+    }
+
     /// The member's newest changes, if its mode of consensus offers them.
     fn feed(&self) -> Option<&Feed> {
         None

@@ -7,11 +7,29 @@ use quorate_etcd_kv::{Command, ReadError, auth::Access};
 
 use super::Front;
 use crate::{
-    backend::{ServerError, layers::LeaseClock},
+    backend::{
+        ServerError,
+        layers::{BackendLayers, LeaseClock},
+    },
     sites::{Confirmation, KeyRead, NO_LAYER, SiteLayer, WriteRoute},
 };
 
 impl Front {
+    /// Refuses a client while the cluster's restore is unfinished, by this member's state.
+    pub(crate) fn check_restore(&self) -> Result<(), ServerError> {
+        self.backend.layers().map_or(Ok(()), BackendLayers::admit_client)
+    }
+
+    /// Repeats a refusal of [`Front::check_restore`] in the cluster's newest state, since the client
+    /// may have seen another member serve.
+    pub(crate) async fn confirm_restore(&self) -> Result<(), ServerError> {
+        if self.backend.leaderless_for().is_none() {
+            // Without a quorum, the local state decides.
+            let _ = self.read_barrier().await;
+        }
+        self.check_restore()
+    }
+
     /// The layer of sites, if it concerns this call.
     pub(crate) fn site_layer(&self) -> Result<Option<&Arc<dyn SiteLayer>>, ServerError> {
         match &self.settings.sites {

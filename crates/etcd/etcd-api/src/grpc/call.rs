@@ -133,6 +133,9 @@ fn answer(
             sampled::begin(&front, method, &call).fail(status.message());
             return Err(status);
         }
+        if front.check_restore().is_err() && !method.serves_unfinished_restore() {
+            Box::pin(front.confirm_restore()).await?;
+        }
         let may_be_exempt = is_direct && method == Method::MemberList;
         let exempt = may_be_exempt.then(|| tikv_clients::exempt(&front)).flatten().map(Arc::new);
         let shared = || front.shared_by_calls(method, credentials.as_ref()).cloned();

@@ -1,5 +1,5 @@
 //! gRPC's health protocol. The server as a whole, service `""`, is `NOT_SERVING` while it catches
-//! up after its start, and `SERVING` from then on. `/health` and `/readyz` report whether the
+//! up after its start or a restore is unfinished, and `SERVING` from then on. `/health` and `/readyz` report whether the
 //! cluster has a leader, as in etcd.
 //!
 //! Source: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>; etcd
@@ -48,9 +48,12 @@ pub fn watch(front: &Front, request: &HealthCheckRequest) -> HealthChanges {
     }
 }
 
+fn serves(backend: &dyn DynBackend) -> bool {
+    backend.catching_up().is_none() && backend.layers().is_none_or(|it| it.admit_client().is_ok())
+}
+
 fn of_server(backend: &dyn DynBackend) -> HealthCheckResponse {
-    let serves = backend.catching_up().is_none();
-    let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
+    let status = if serves(backend) { ServingStatus::Serving } else { ServingStatus::NotServing };
     HealthCheckResponse { status: status.into() }
 }
 
@@ -74,7 +77,7 @@ impl Stream for HealthChanges {
             return Poll::Ready(Some(Ok(first)));
         }
         let Some(timer) = &mut this.timer else { return Poll::Pending };
-        while this.backend.catching_up().is_some() {
+        while !serves(&*this.backend) {
             ready!(timer.as_mut().poll(cx));
             timer.as_mut().reset(Instant::now() + CATCH_UP_POLL_INTERVAL);
         }

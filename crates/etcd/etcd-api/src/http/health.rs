@@ -31,6 +31,9 @@ async fn fault(front: &Front, query: &Query<'_>) -> Option<String> {
     if let Some(reason) = front.backend.catching_up() {
         return Some(format!("CATCHING UP: {reason}"));
     }
+    if let Err(error) = front.check_restore() {
+        return Some(range_error(&error));
+    }
     let serializable = query.says("serializable", "true");
     match alarms(front).await {
         Err(error) => return Some(range_error(&error)),

@@ -48,6 +48,9 @@ impl Check {
         {
             return Err(told(ServerError::CatchingUp(reason)));
         }
+        if !is_liveness && matches!(self, Self::SerializableRead | Self::LinearizableRead) {
+            front.check_restore().map_err(told)?;
+        }
         match self {
             Self::DataCorruption => {
                 let alarms = health::alarms(front).await.map_err(told)?;

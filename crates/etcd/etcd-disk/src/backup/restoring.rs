@@ -4,17 +4,21 @@
 //! multi-member cluster depends on the data: the others reject a member that was restored from
 //! another backup, or from none, whereas in etcd it would diverge forever.
 //!
+//! If the [others join](NewMember::others_join), only one directory has the state. Its cluster's id
+//! is random, so that no directory of another restore, or of the lost cluster, is ever let in.
+//!
 //! A backup holds no feature level. The restore stores one, so the level is in force from the first
 //! request on, even if some members never start.
 
-use std::{num::NonZeroU64, path::Path, sync::Arc};
+use std::{collections::BTreeSet, num::NonZeroU64, path::Path, sync::Arc};
 
 use quorate_engine::Engine;
 use quorate_etcd_kv::{
-    Applied, COMMAND_VERSION, FEATURE_LEVEL_FIRST, HashKv, Store, transfer::Loader,
+    Applied, COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RESTORE_GATE, HashKv, MemberInfo,
+    Store, UnfinishedRestore, transfer::Loader,
 };
 use quorate_host::{Bootstrap, Identity};
-use quorate_raft::{EntryId, Index, TERM_JUMP_MAX, Term};
+use quorate_raft::{EntryId, Index, NodeId, TERM_JUMP_MAX, Term};
 use quorate_vfs::Vfs;
 
 use crate::backup::{
@@ -44,6 +48,11 @@ pub struct NewMember {
     pub raises_term: bool,
     /// The feature level at which its cluster begins.
     pub feature_level: u8,
+    /// Whether it begins as the only voter, and the identity's other members as learners with empty
+    /// directories. It needs [`FEATURE_LEVEL_RESTORE_GATE`].
+    pub others_join: bool,
+    /// The member that is to load the backup's regions.
+    pub loader: Option<NodeId>,
 }
 
 impl NewMember {
@@ -55,7 +64,20 @@ impl NewMember {
             bump_revisions: 0,
             raises_term: false,
             feature_level: COMMAND_VERSION,
+            others_join: false,
+            loader: None,
         }
+    }
+
+    /// Whether its cluster knows by a replicated fact that the restore is unfinished.
+    pub fn has_gate(&self) -> bool {
+        self.feature_level >= FEATURE_LEVEL_RESTORE_GATE
+    }
+
+    fn unfinished(&self) -> UnfinishedRestore {
+        assert!(self.has_gate() || !self.others_join, "nothing would keep clients out");
+        let loader = self.loader.filter(|_| self.has_gate()).map(|it| it.0);
+        UnfinishedRestore { awaits_members: self.others_join, loader }
     }
 }
 
@@ -81,7 +103,16 @@ pub fn restore<E: Into<Cause>>(
     load: impl FnOnce(Box<dyn Engine>) -> Result<Store, E>,
     meter: Meter<'_>,
 ) -> Result<Restored> {
-    let NewMember { mut identity, term, bump_revisions, raises_term, feature_level } = member;
+    let unfinished = member.unfinished();
+    let NewMember {
+        mut identity,
+        term,
+        bump_revisions,
+        raises_term,
+        feature_level,
+        others_join,
+        ..
+    } = member;
     let (bootstrap, engine) = Bootstrap::begin(vfs, data_dir)?;
     let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
     // Clients such as Patroni refuse a lower term. Only the member's own term rises, and not that of
@@ -97,6 +128,12 @@ pub fn restore<E: Into<Cause>>(
         tracing::info!("cleared the NOSPACE alarm: a member that is out of quota raises it again");
     }
     loader.raise_level(feature_level)?;
+    loader.leave_unfinished(unfinished)?;
+    let mut learners = BTreeSet::new();
+    if others_join {
+        identity.cluster_id = vfs.random().during(|| "draw the cluster's id".to_owned())?.max(1);
+        learners = demote_others(&mut identity, &mut loader)?;
+    }
     let is_alone = identity.members.len() == 1;
     let first = Applied { index: 1, term: if is_alone { term.max(1) } else { 1 } };
     let store = loader.finish(first)?;
@@ -105,6 +142,7 @@ pub fn restore<E: Into<Cause>>(
         identity.cluster_id ^= fingerprint(&store.reader(), tell)?;
         // The level is part of the state. The first one leaves the id as earlier builds compute it.
         identity.cluster_id ^= u64::from(store.feature_level() - FEATURE_LEVEL_FIRST);
+        identity.cluster_id ^= unfinished.loader.unwrap_or(0);
     }
     if !store.reader().alarms()?.is_empty() {
         tracing::warn!("the data has alarms raised, which stay: see `quorate ctl alarm list`");
@@ -112,6 +150,21 @@ pub fn restore<E: Into<Cause>>(
     let hash = hash_kv(&store, 0, meter)?;
     drop(store);
     let last = EntryId { term: Term(first.term), index: Index(first.index) };
-    bootstrap.in_term(Term(raised_term)).finish(&identity, last)?;
+    bootstrap.in_term(Term(raised_term)).with_learners(learners).finish(&identity, last)?;
     Ok(Restored { identity, hash })
+}
+
+/// Takes the other members out of `identity`, and records them as `member add` would. Returns their
+/// ids.
+fn demote_others(identity: &mut Identity, loader: &mut Loader) -> Result<BTreeSet<NodeId>> {
+    let me = identity.me;
+    for member in identity.members.values() {
+        loader.note_member(&MemberInfo {
+            id: member.id.0,
+            peer_urls: member.peer_urls.clone(),
+            votes_when_ready: member.id != me,
+            ..MemberInfo::default()
+        })?;
+    }
+    Ok(identity.members.extract_if(.., |id, _| *id != me).map(|(id, _)| id).collect())
 }

@@ -40,6 +40,10 @@ pub const FEATURE_LEVEL_TOKEN_KEY: u8 = 8;
 /// [room of their own](crate::quota_bytes_with_history).
 pub const FEATURE_LEVEL_NET_QUOTAS: u8 = 8;
 
+/// From this level on, a restore leaves an [`UnfinishedRestore`](crate::UnfinishedRestore), which
+/// earlier releases would ignore.
+pub const FEATURE_LEVEL_RESTORE_GATE: u8 = 8;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

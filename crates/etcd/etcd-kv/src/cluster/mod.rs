@@ -11,3 +11,4 @@ pub(crate) mod settings;
 pub(crate) mod storage_settings;
 pub(crate) mod store_table;
 pub(crate) mod timeline;
+pub(crate) mod unfinished_restore;

@@ -89,7 +89,7 @@ pub(crate) fn apply(staged: &mut Staged, change: &SettingChange) -> Result<(), E
     Ok(())
 }
 
-fn key(name: &str) -> Vec<u8> {
+pub(super) fn key(name: &str) -> Vec<u8> {
     [SETTING_ROWS.prefix, name.as_bytes()].concat()
 }
 

@@ -38,6 +38,7 @@ impl<Next: Applier> Applier for Members<Next> {
             Command::Setting(change) => {
                 settings::apply(staged, &change)?;
                 cx.layers.storage = StorageSettings::load(&*staged)?;
+                cx.layers.restore = crate::UnfinishedRestore::load(&*staged)?;
             }
             other => return Next::apply(cx, other),
         }

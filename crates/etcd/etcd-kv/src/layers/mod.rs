@@ -58,6 +58,8 @@ pub(crate) struct LayerState {
     pub(crate) sites: SiteState,
     /// The member checks commands against these before it proposes them.
     pub(crate) storage: StorageSettings,
+    /// The member refuses clients by this.
+    pub(crate) restore: crate::UnfinishedRestore,
     /// Set during [`Store::replay`](crate::Store::replay). It is not stored.
     pub(crate) is_replaying: bool,
     /// Unless all is loaded, the fields above are those of an empty store.
@@ -70,6 +72,7 @@ impl LayerState {
             alarms: Raised::load(view)?,
             sites: SiteState::load(view)?,
             storage: StorageSettings::load(view)?,
+            restore: crate::UnfinishedRestore::load(view)?,
             standby: StandbyGate::of(crate::standby::read(view)?.as_ref()),
             auth: Arc::new(AuthStore::load(view)?),
             is_replaying: false,

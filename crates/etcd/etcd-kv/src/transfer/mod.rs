@@ -423,6 +423,23 @@ impl Loader {
         crate::cluster::settings::apply(&mut self.staged, &change)
     }
 
+    /// Leaves the steps that the new cluster must take before it serves clients.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn leave_unfinished(&mut self, restore: crate::UnfinishedRestore) -> Result<(), Error> {
+        restore.leave(&mut self.staged)
+    }
+
+    /// Records a member of the new cluster, as [`Command::MemberInfo`](crate::Command::MemberInfo)
+    /// does.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`].
+    pub fn note_member(&mut self, info: &crate::MemberInfo) -> Result<(), Error> {
+        crate::cluster::member_info::note(&mut self.staged, info).map(drop)
+    }
+
     /// Raises the feature level of the loaded state.
     ///
     /// # Errors

@@ -117,6 +117,10 @@ impl Subsystem for KeySpace {
         });
         let losses = losses.into_iter().chain(copies).map(|it| ENTRIES_LOST.finding(Warning, it));
         report.check("agreement of the logs", conflicts.chain(losses));
+        let restore = crate::unfinished_restore::findings(&handle.0);
+        if !restore.is_empty() {
+            report.check("the restore", restore);
+        }
         report.check("feature level", handle.unfinished_upgrade());
         if !handle.auto_compaction().is_off() {
             report.check("automatic compaction", handle.failing_compaction());

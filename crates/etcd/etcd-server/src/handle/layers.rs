@@ -10,16 +10,21 @@ use quorate_etcd_api::{
 use quorate_etcd_kv::Command;
 
 use super::Handle;
-use crate::maintenance::file_compaction;
+use crate::{maintenance::file_compaction, unfinished_restore};
 
 impl BackendLayers for Handle {
     fn admit_read(&self, serializable: bool) -> Result<(), ServerError> {
+        self.admit_client()?;
         // A standby's state is behind its source's by an unknown time.
         if serializable {
             self.refuse_if_loading(&self.0.state.reader.load())
         } else {
             self.refuse_if_standby()
         }
+    }
+
+    fn admit_client(&self) -> Result<(), ServerError> {
+        unfinished_restore::admit_client(&self.0)
     }
 
     fn feed(&self) -> Option<&Feed> {
@@ -36,9 +41,11 @@ impl Handle {
 
     pub(super) fn admit_command(&self, command: &Command) -> Result<(), ServerError> {
         if command.is_refused_by_standby() {
+            self.admit_client()?;
             self.refuse_if_standby()?;
         }
         if let Command::Setting(change) = command.without_caller() {
+            unfinished_restore::check_change(&self.0, change)?;
             self.0.config.check_setting(change).map_err(ServerError::Refused)?;
         }
         self.0.account.as_ref().map_or(Ok(()), |account| account.check_command(command))

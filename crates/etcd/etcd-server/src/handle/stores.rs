@@ -7,7 +7,7 @@ use quorate_etcd_api::{
     handle::cluster::{check_member_loss, other_store_members},
 };
 use quorate_etcd_kv::{
-    Command, StoreChange, StoreCommand,
+    Command, StoreChange, StoreCommand, UnfinishedRestore,
     auth::{AuthStore, Caller, ROOT},
 };
 use quorate_host::Waiter;
@@ -37,6 +37,17 @@ impl Handle {
     /// does. No caller is checked: the operator who wrote the data directory has asked for it.
     pub async fn raise_level_after_restore(&self, level: u8) -> Result<(), ServerError> {
         crate::upgrade::raise_level(&self.0, level.into(), async { Ok(()) }).await
+    }
+
+    /// The steps that the restore which made this cluster has yet to take.
+    pub fn unfinished_restore(&self) -> UnfinishedRestore {
+        self.0.state.reader.load().unfinished_restore()
+    }
+
+    /// Whether a restored cluster still waits for a majority of its members to join.
+    pub fn lacks_restored_majority(&self) -> bool {
+        self.unfinished_restore().awaits_members
+            && !crate::unfinished_restore::has_majority(&self.0)
     }
 
     /// Whether etcd's authentication is on, as this member has applied it.

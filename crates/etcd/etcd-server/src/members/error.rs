@@ -42,6 +42,12 @@ pub enum JoinError {
         .0.join(",")
     )]
     Ambiguous(Vec<String>),
+    /// Members of the clusters with these ids answer, and each cluster awaits this member.
+    #[error(
+        "--initial-cluster names members of several clusters that await this one, with the ids \
+         {0:x?}: stop the members that are left from an earlier restore, and start this one again"
+    )]
+    SeveralClusters(Vec<u64>),
     /// The initial member with this id has run before, from another directory.
     #[error(
         "member {0:x} has started before, but this data directory is not that member's. Put its \

@@ -108,7 +108,32 @@ pub fn join_by(
     same: impl Fn(&str, &str) -> bool,
 ) -> Result<Identity, JoinError> {
     let rosters = MemberListing::read(told)?;
-    let roster = MemberListing::newest(rosters.clone())?;
+    // After a restore, a host of the lost cluster or of an earlier attempt may answer too. Its log
+    // is another, so a higher applied index says nothing.
+    let clusters: BTreeSet<_> = rosters.iter().map(|it| it.cluster_id).collect();
+    let outcomes: Vec<_> = clusters
+        .into_iter()
+        .map(|id| {
+            let own: Vec<_> = rosters.iter().filter(|it| it.cluster_id == id).cloned().collect();
+            (own.iter().map(|it| it.applied).max(), join_cluster(config, &own, &same))
+        })
+        .collect();
+    let awaiting: Vec<_> =
+        outcomes.iter().filter_map(|(_, it)| Some(it.as_ref().ok()?.cluster_id)).collect();
+    if awaiting.len() > 1 {
+        return Err(JoinError::SeveralClusters(awaiting));
+    }
+    let outcome = outcomes.into_iter().max_by_key(|(applied, it)| (it.is_ok(), *applied));
+    outcome.ok_or(JoinError::NoAnswer)?.1
+}
+
+/// Joins by the lists of one cluster's members.
+fn join_cluster(
+    config: &ServerConfig,
+    rosters: &[MemberListing],
+    same: &impl Fn(&str, &str) -> bool,
+) -> Result<Identity, JoinError> {
+    let roster = MemberListing::newest(rosters.to_vec())?;
     let members = &roster.members;
     // Members that have not started have no name yet, and stand there together.
     let nameless = config.initial_cluster.get("").into_iter().flatten();
@@ -119,7 +144,7 @@ pub fn join_by(
     let mut taken = BTreeSet::new();
     let mut own = None;
     for (name, urls) in &told {
-        let Some(member) = find(members, urls, &same)? else {
+        let Some(member) = find(members, urls, same)? else {
             if *name == config.name {
                 return Err(JoinError::NotAdded { name: config.name.clone(), urls: urls.to_vec() });
             }
@@ -138,7 +163,7 @@ pub fn join_by(
     }
     // An added member has no name before its first start; an initial member has one all along.
     if !own.name.is_empty() {
-        check_never_started(own.id, &roster, &rosters)?;
+        check_never_started(own.id, &roster, rosters)?;
     }
     Ok(roster.identity_of(NodeId(own.id)))
 }
@@ -169,12 +194,11 @@ fn check_never_started(
     newest: &MemberListing,
     rosters: &[MemberListing],
 ) -> Result<(), JoinError> {
-    let rosters = || rosters.iter().filter(|roster| roster.cluster_id == newest.cluster_id);
-    if !rosters().all(|roster| roster.never_met.contains(&id)) {
+    if !rosters.iter().all(|roster| roster.never_met.contains(&id)) {
         return Err(JoinError::StartedBefore(id));
     }
     let voters = || newest.members.iter().filter(|one| !one.is_learner);
-    let is_silent = |one: &&Member| one.id != id && rosters().all(|it| it.told_by != one.id);
+    let is_silent = |one: &&Member| one.id != id && rosters.iter().all(|it| it.told_by != one.id);
     let silent: Vec<_> =
         voters().filter(is_silent).filter_map(|one| one.peer_ur_ls.first().cloned()).collect();
     if 2 * (silent.len() + 1) > voters().count() {
@@ -215,6 +239,19 @@ mod tests {
         let joined = join(&config(&[1, 2, 3]), &[old, roster(1)]).unwrap();
         assert_eq!((joined.cluster_id, joined.me), (9, NodeId(3)));
         assert_eq!(joined.members.into_keys().collect::<Vec<_>>(), [NodeId(1)], "the voters");
+    }
+
+    #[test]
+    fn joiner_ignores_a_lost_cluster_and_does_not_choose_between_two_restores() {
+        let other = |name: &str| {
+            let members = vec![member(2, false), Member { name: name.into(), ..member(3, true) }];
+            MemberListing { cluster_id: 8, members, applied: 900, ..MemberListing::default() }
+                .encode_to_vec()
+        };
+        let config = config(&[1, 2, 3]);
+        assert_eq!(join(&config, &[other("m3"), roster(1)]).unwrap().cluster_id, 9);
+        let refusal = join(&config, &[other(""), roster(1)]).unwrap_err();
+        assert!(matches!(refusal, JoinError::SeveralClusters(ids) if ids == [8, 9]));
     }
 
     #[test]

@@ -12,27 +12,31 @@ use quorate_cli_common::datadir::{PENDING_REGIONS, awaited_regions};
 use quorate_etcd_disk::backup::NewMember;
 use quorate_vfs::{RealVfs, Vfs};
 
-/// The member with the lowest id that is no witness.
+/// The only restored member, or else the one with the lowest id that is no witness.
 pub(crate) struct Loader {
     pub(crate) name: String,
     id: u64,
     /// It is the member that is being restored.
     is_own: bool,
-    /// That member is a witness, which saves no backups.
-    is_own_witness: bool,
+    /// That member saves backups, and no replicated fact tells it that the regions are missing.
+    needs_note: bool,
 }
 
 impl Loader {
-    pub(crate) fn of(member: &NewMember) -> Result<Self> {
-        let first = member.identity.members.values().find(|it| !it.id.is_witness());
+    /// Chooses the loader, and records it in `member`.
+    pub(crate) fn appoint(member: &mut NewMember) -> Result<Self> {
+        let own = member.identity.me;
+        let mut with_data = member.identity.members.values().filter(|it| !it.id.is_witness());
+        let first = with_data.find(|it| it.id == own || !member.others_join);
         let first = first.context("--initial-cluster has no member with data")?;
         let name = first.name.clone();
         let id = first.id;
-        let own = member.identity.me;
-        Ok(Self { name, id: id.0, is_own: id == own, is_own_witness: own.is_witness() })
+        member.loader = Some(id);
+        let needs_note = !own.is_witness() && !member.has_gate();
+        Ok(Self { name, id: id.0, is_own: id == own, needs_note })
     }
 
-    /// Calls `write` for the loader's directory, and leaves a note in another member's.
+    /// Calls `write` for the loader's directory, and leaves a note in another member's that needs one.
     pub(crate) fn prepare(
         &self,
         data_dir: &Path,
@@ -41,7 +45,7 @@ impl Loader {
         if self.is_own {
             return write();
         }
-        if self.is_own_witness {
+        if !self.needs_note {
             return Ok(());
         }
         leave_file(&mut awaited_regions::note(self.id).as_bytes(), data_dir, PENDING_REGIONS)
@@ -49,9 +53,9 @@ impl Loader {
 }
 
 /// Gives a member that leaves the regions out another cluster id, so that no member which awaits
-/// them takes it for a loader that has finished.
+/// them takes it for a loader that has finished. The replicated fact gives another id by itself.
 pub(crate) fn skip_regions(member: &mut NewMember) {
-    if member.identity.members.len() > 1 {
+    if member.identity.members.len() > 1 && !member.has_gate() {
         member.identity.cluster_id ^= u64::from_be_bytes(*b"regions-");
     }
 }

@@ -44,10 +44,6 @@ quorate_duties::finding_codes! {
         "Give every member the same three flags; the retention record changes once all have been \
          restarted with them. `quorate ctl archive status` shows each member's flags.";
 
-    RESTORE_UNFINISHED = "restore-unfinished",
-        "The cluster was made by `quorate backup restore`, and its regions are not all loaded and verified. Clients of TiKV's API would see only a part of the data.",
-        "Start all members with `--tikv`, keep clients away, and wait. If the finding names a refusal, run `quorate ctl region backup restore FILE` on the file that it names, and then delete that file.";
-
     BACKUPS_EXPOSED = "backups-exposed",
         "Backups are not encrypted, are on the disk of the data, or are kept for less than an hour.",
         "Encrypt them to a key of `quorate backup keygen`, and write them to another disk.";

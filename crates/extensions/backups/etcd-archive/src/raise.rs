@@ -1,5 +1,5 @@
 //! The revision at which a restored cluster begins: above all that its clients may have seen, and
-//! the same on all of its hosts.
+//! the same on all hosts that restore by themselves.
 
 use prost::Message;
 use quorate_archive_target::Target;
@@ -21,7 +21,8 @@ pub struct RestoreNote {
     /// The restored revision.
     #[prost(int64, tag = "2")]
     pub revision: i64,
-    /// The id that the new cluster's members and token give, before its data is mixed in.
+    /// The id that the new cluster's members and token give, before its data is mixed in; 0 if
+    /// the cluster has a random one.
     #[prost(fixed64, tag = "3")]
     pub bootstrap_id: u64,
     /// The number by which the revision was raised.
@@ -61,6 +62,12 @@ impl RestoreNote {
         Self::decode(message).ok().filter(|note| is_intact && !note.history.is_empty())
     }
 
+    /// The highest revision that the targets know of, or the restored one.
+    pub fn highest_revision(&self, targets: &[&dyn Target]) -> Result<i64, Error> {
+        let archived = scan(targets)?.0.max(self.revision);
+        Ok(copies(targets)?.iter().map(|copy| copy.revision).fold(archived, i64::max))
+    }
+
     /// Chooses this restore's bump on the host of `member`, whatever its own `bump` is.
     ///
     /// The new revision is half a step above every history of the targets, since those of release
@@ -68,33 +75,20 @@ impl RestoreNote {
     /// keep the number equal on all hosts while an old cluster still writes. A host that the new
     /// cluster's own history still awaits takes the number from there.
     pub fn raise(&self, targets: &[&dyn Target], member: u64) -> Result<Raise, Error> {
-        let mut highest = self.revision;
+        let (archived, restores) = scan(targets)?;
+        let others = copies(targets)?.into_iter().filter(|copy| !self.may_have_made(copy));
+        let highest = others.map(|copy| copy.revision).fold(archived.max(self.revision), i64::max);
         let mut repeats = Vec::new();
         let mut ran_in = None;
-        let mut listed = Vec::new();
-        for &target in targets {
-            let names = unless_denied(histories(target))?.unwrap_or_default();
-            listed.extend(names.into_iter().map(|name| (target, name)));
-        }
-        let others = copies(targets)?.into_iter().filter(|copy| !self.may_have_made(copy));
-        highest = others.map(|copy| copy.revision).fold(highest, i64::max);
-        for (target, history) in listed {
-            let read = || {
-                Ok((Catalog::read_end(target, &history)?, HistoryRecord::read(target, &history)?))
-            };
-            let Some((catalog, lineage)) = unless_denied(read())? else { continue };
-            highest = highest.max(catalog.highest_revision());
-            let lineage = lineage.unwrap_or_default();
-            let Some(note) = lineage.restored else { continue };
-            highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
+        for EarlierRestore { history, note, awaited } in restores {
             let bump = note.bump;
-            let has_started = !lineage.awaited.contains(&member);
+            let has_started = !awaited.contains(&member);
             // One state may be restored under several names, and gives one cluster id under all.
             if has_started && (Self { history: self.history.clone(), ..note }) == *self {
                 ran_in = Some(history.clone());
             }
             if (Self { bump: self.bump, ..note }) == *self {
-                repeats.push((bump, has_started, lineage.awaited.is_empty(), history));
+                repeats.push((bump, has_started, awaited.is_empty(), history));
             }
         }
         let above = Raise { ran_in, ..self.above(highest) };
@@ -126,6 +120,34 @@ impl RestoreNote {
         let steps = (highest.abs_diff(self.revision) + REVISION_STEP / 2) / REVISION_STEP + 1;
         Raise { bump: steps.saturating_mul(REVISION_STEP), highest, ..Raise::default() }
     }
+}
+
+/// A history whose cluster was made by a restore.
+struct EarlierRestore {
+    history: String,
+    note: RestoreNote,
+    /// The members that never started.
+    awaited: Vec<u64>,
+}
+
+/// The highest revision in the targets' histories, and the restores that began any of them.
+fn scan(targets: &[&dyn Target]) -> Result<(i64, Vec<EarlierRestore>), Error> {
+    let mut highest = 0;
+    let mut restores = Vec::new();
+    for &target in targets {
+        for history in unless_denied(histories(target))?.unwrap_or_default() {
+            let read = || {
+                Ok((Catalog::read_end(target, &history)?, HistoryRecord::read(target, &history)?))
+            };
+            let Some((catalog, record)) = unless_denied(read())? else { continue };
+            highest = highest.max(catalog.highest_revision());
+            if let Some(HistoryRecord { restored: Some(note), awaited, .. }) = record {
+                highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
+                restores.push(EarlierRestore { history, note, awaited });
+            }
+        }
+    }
+    Ok((highest, restores))
 }
 
 fn copies(targets: &[&dyn Target]) -> Result<Vec<FullCopy>, Error> {

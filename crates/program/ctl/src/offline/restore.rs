@@ -26,8 +26,8 @@ use quorate_etcd_disk::{
     identity::initial_identity,
 };
 use quorate_etcd_kv::{
-    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
-    FEATURE_LEVEL_TENANTS, Store, Timeline,
+    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_RESTORE_GATE,
+    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, Store, Timeline,
     auth::{AuthChange, AuthStore},
     transfer::Loader,
 };
@@ -99,6 +99,9 @@ pub struct RestoreArgs {
     drill: bool,
     #[command(flatten)]
     described: DescriptionArgs,
+    /// `backup restore --others-join`
+    #[arg(skip)]
+    pub others_join: bool,
     /// The member id that the configured peer certificate binds.
     #[arg(skip)]
     certified_id: Option<u64>,
@@ -192,7 +195,20 @@ impl RestoreArgs {
         if !self.wal_dir.is_empty() {
             tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
         }
-        Ok(NewMember { raises_term: true, ..self.member.new_member(self.bump_revision)? })
+        let member = self.member.new_member(self.bump_revision)?;
+        if self.others_join && self.is_for_bft() {
+            return Err(bad_arguments(
+                "with --consensus bft no member may vouch for the data alone: leave out \
+                 --others-join, and restore every host",
+            ));
+        }
+        if self.others_join && !member.has_gate() {
+            return Err(bad_arguments(format!(
+                "--others-join needs feature level {FEATURE_LEVEL_RESTORE_GATE}: leave out \
+                 --feature-level, or restore every host without --others-join"
+            )));
+        }
+        Ok(NewMember { raises_term: true, others_join: self.others_join, ..member })
     }
 
     /// Takes the place of the flags that a server reads from its configuration file. An
@@ -382,6 +398,8 @@ impl RestoreArgs {
             return Ok(());
         }
         super::bft::refuse_member(&data_dir)?;
+        let others = member.identity.members.values().filter(|it| it.id != member.identity.me);
+        let joiners = listed(others.filter(|_| member.others_join).map(|it| &it.name));
         let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
         let revision = restored.hash.hash_revision;
         if bump_revisions > 0 {
@@ -395,6 +413,12 @@ impl RestoreArgs {
         log_members(&restored);
         warn_of_other_owner(&data_dir);
         self.warn_of_certificate(&restored);
+        if !joiners.is_empty() {
+            output::complain(format_args!(
+                "Start this member, and then the others ({joiners}) with empty data directories and \
+                 --initial-cluster-state existing. Clients are let in once a majority has the data."
+            ));
+        }
         tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
         Ok(())
     }

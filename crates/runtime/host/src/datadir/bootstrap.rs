@@ -8,6 +8,7 @@
 //! The log begins after the state, so a member that joins later receives a snapshot.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -15,7 +16,7 @@ use std::{
 
 use quorate_engine::Engine;
 use quorate_node::{LogRecord, LogStore};
-use quorate_raft::{EntryId, GroupId, HardState, SnapshotMeta, Term};
+use quorate_raft::{EntryId, GroupId, HardState, Membership, NodeId, SnapshotMeta, Term};
 use quorate_storage::{EngineConfig, Wal, WalConfig};
 use quorate_vfs::{Open, Vfs, VfsLock};
 
@@ -36,6 +37,7 @@ pub struct Bootstrap {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     least_term: Term,
+    learners: BTreeSet<NodeId>,
     _held: Box<dyn VfsLock>,
 }
 
@@ -83,13 +85,25 @@ impl Bootstrap {
             removed => removed.map_err(DataDirError::io("remove", &identity))?,
         }
         replacement::clear(&**vfs, dir, || Ok(true))?;
-        Ok(Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), least_term: Term(0), _held: held })
+        Ok(Self {
+            vfs: Arc::clone(vfs),
+            dir: dir.to_owned(),
+            least_term: Term(0),
+            learners: BTreeSet::new(),
+            _held: held,
+        })
     }
 
     /// Has the member begin in this term, if its last entry has a lower one.
     #[must_use]
     pub fn in_term(self, least_term: Term) -> Self {
         Self { least_term, ..self }
+    }
+
+    /// Has the cluster begin with these learners beside the identity's voters.
+    #[must_use]
+    pub fn with_learners(self, learners: BTreeSet<NodeId>) -> Self {
+        Self { learners, ..self }
     }
 
     /// Gives the directory to `identity`. The engine must durably hold the state after the entry
@@ -123,7 +137,9 @@ impl Bootstrap {
             }
             let term = last.term.max(self.least_term);
             let hard_state = HardState { term, vote: None, commit: last.index };
-            let snapshot = &SnapshotMeta { last, membership: identity.membership() };
+            let membership =
+                Membership { learners: self.learners.clone(), ..identity.membership() };
+            let snapshot = &SnapshotMeta { last, membership };
             log.append(&[LogRecord::Install { group, hard_state, snapshot }])
                 .map_err(DataDirError::NewLog)?;
         }

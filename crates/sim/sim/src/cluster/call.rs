@@ -201,5 +201,6 @@ pub(super) fn is_definite(error: &ServerError) -> bool {
             | ServerError::ReadsTooMuch(_)
             | ServerError::NoLeader
             | ServerError::CatchingUp(_)
+            | ServerError::RestoreUnfinished(_)
     )
 }

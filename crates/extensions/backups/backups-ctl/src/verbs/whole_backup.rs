@@ -25,7 +25,8 @@ use quorate_ctl::{
     verbs::remedies::{self, Needs},
 };
 use quorate_duties::BackupPart;
-use quorate_etcd_archive::{ClusterLabel, codes::RESTORE_UNFINISHED, copies::FullCopy};
+use quorate_duties::codes::members::RESTORE_UNFINISHED;
+use quorate_etcd_archive::{ClusterLabel, copies::FullCopy};
 use quorate_etcd_disk::backup::{Database, Provenance};
 use quorate_etcd_kv::TimelineRequest;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};

@@ -227,6 +227,11 @@ impl Segments {
                 () = runtime.rest_at_most(TICK.min(interval), longest) => {}
             }
             let Status { leader, raft_term, is_learner, commit_index, .. } = handle.status();
+            // No client has written yet. A restore that is given up must leave no history, which
+            // the next one would take for the newest.
+            if handle.unfinished_restore().awaits_members {
+                continue;
+            }
             let is_standby = self.shared.is_standby();
             self.shared.metrics.note_buffer(self.member.buffer_bytes());
             if leader.is_some() && !is_standby && !is_learner {

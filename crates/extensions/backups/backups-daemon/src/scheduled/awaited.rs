@@ -7,9 +7,9 @@
 use std::{fs, path::PathBuf, sync::Arc, thread, time::Duration};
 
 use anyhow::Context;
+use quorate_duties::codes::members::RESTORE_UNFINISHED;
 use quorate_duties::{ProcessHealth, Severity, Subsystem};
 use quorate_etcd_api::{backend::Backend, examination::REPORT_QUESTION};
-use quorate_etcd_archive::codes::RESTORE_UNFINISHED;
 use quorate_etcd_server::Handle;
 use quorate_raft::NodeId;
 use tokio::task::JoinSet;

@@ -123,7 +123,7 @@ pub(super) fn begin(
     let url =
         crate::schedule(config).dir.as_deref().map(repository::named_by).transpose()?.flatten();
     let health = Arc::new(BackupHealth::new(url.is_some()));
-    if restore::is_pending(config) {
+    if restore::is_pending(config, handle) {
         restore::begin(config, handle, Arc::clone(&health))?;
     }
     // Only now, since the other members take a report without the restore for its end.

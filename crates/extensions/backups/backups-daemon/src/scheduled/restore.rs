@@ -22,8 +22,8 @@ use crate::OwnCluster;
 use anyhow::{Context, anyhow, ensure};
 use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS, awaited_regions};
 use quorate_duties::Severity;
+use quorate_duties::codes::members::RESTORE_UNFINISHED;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_archive::codes::RESTORE_UNFINISHED;
 use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES};
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tikv_backup::{CheckedBackup, ClusterClient, Error};
@@ -43,9 +43,14 @@ const STOPPED_REMEDY: &str = "Stop the clients, and run `quorate ctl region back
     If it says that the cluster is not empty, the regions are loaded already or clients came first: \
     check the data, or restore into a new cluster. Then delete the file.";
 
-/// Whether regions wait in the member's directory.
-pub(super) fn is_pending(config: &ServerConfig) -> bool {
-    config.data_dir.join(PENDING_REGIONS).exists()
+/// Whether regions wait in the member's directory, or the cluster waits for this member to say that
+/// they are loaded.
+pub(super) fn is_pending(config: &ServerConfig, handle: &Handle) -> bool {
+    config.data_dir.join(PENDING_REGIONS).exists() || is_loader(handle)
+}
+
+fn is_loader(handle: &Handle) -> bool {
+    handle.unfinished_restore().loader == Some(handle.membership().me.0)
 }
 
 pub(super) fn begin(
@@ -109,7 +114,26 @@ impl PendingRestore {
         // A leftover note has no effect without the regions' file.
         _ = fs::remove_file(&note);
         _ = fs::remove_file(self.path.with_file_name(PENDING_SETTINGS));
+        self.finish();
         *self.health.restore.lock() = None;
+    }
+
+    /// Clears this member's part of the replicated fact. The file goes first, so that a crash in
+    /// between cannot lead to a second load.
+    fn finish(&self) {
+        let handle = &self.cluster.handle;
+        while is_loader(handle) {
+            let clear = || {
+                let reader = handle.reader();
+                let change = reader.restore_step(reader.unfinished_restore().without_loader())?;
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+                anyhow::Ok(runtime.block_on(handle.change_setting(change))?)
+            };
+            if let Err(error) = clear() {
+                self.report(&format!("the cluster has not recorded their end: {error:#}"));
+                thread::sleep(RETRY_PAUSE);
+            }
+        }
     }
 
     fn report(&self, state: &str) {

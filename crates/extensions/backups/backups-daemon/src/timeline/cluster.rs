@@ -49,7 +49,10 @@ struct Stored {
 impl Cluster {
     pub(crate) fn serves(&self) -> bool {
         match self {
-            Self::Raft(raft) => raft.handle.serves() && raft.handle.status().leader.is_some(),
+            Self::Raft(RaftCluster { handle, .. }) => {
+                let is_restored = || !handle.unfinished_restore().awaits_members;
+                handle.serves() && handle.status().leader.is_some() && is_restored()
+            }
             Self::Bft(handle) => handle.status().leader.is_some(),
         }
     }
@@ -111,6 +114,10 @@ impl Cluster {
             !self.is_drill(),
             "this cluster is a restore drill, and writes no backups: restore without --drill to \
              make production"
+        );
+        ensure!(
+            !self.reader().unfinished_restore().awaits_members,
+            "the restore is unfinished: see `quorate ctl doctor`"
         );
         self.record().await
     }

@@ -3,6 +3,7 @@
 use std::{fs::File, io::Write, path::Path};
 
 use anyhow::{Context, bail};
+use quorate_archive_target::Target;
 use quorate_cli_common::{datadir::RESTORED_FROM, output};
 use quorate_etcd_archive::{REVISION_STEP, Raise, RestoreNote};
 use quorate_etcd_disk::backup::NewMember;
@@ -22,10 +23,24 @@ impl Descent {
         revision: i64,
         member: &mut NewMember,
     ) -> anyhow::Result<Self> {
-        let descent = Self::raise(surroundings, source, revision, member)?;
+        let targets: Vec<_> = surroundings.shared.iter().map(|it| &**it).collect();
+        let note = RestoreNote {
+            history: source.to_owned(),
+            revision,
+            // No host can share a random id, so no later restore takes this one for its own.
+            bootstrap_id: if member.others_join { 0 } else { member.identity.cluster_id },
+            bump: member.bump_revisions,
+        };
+        if note.bump == 0 {
+            return Ok(Self(note));
+        }
+        if member.others_join {
+            return Self::raise_alone(&targets, note, surroundings.local_revision, member);
+        }
+        let descent = Self::raise(&targets, note, member)?;
         let bump = member.bump_revisions;
         let highest = surroundings.local_revision;
-        if bump > 0 && revision.saturating_add_unsigned(bump) <= highest {
+        if revision.saturating_add_unsigned(bump) <= highest {
             // The other hosts may have other directories, and must take the same number.
             output::complain(format_args!(
                 "Warning: backup-dir has revision {highest}, so clients may see revisions twice: \
@@ -36,23 +51,31 @@ impl Descent {
         Ok(descent)
     }
 
-    fn raise(
-        surroundings: &Surroundings,
-        source: &str,
-        revision: i64,
+    /// No other host must arrive at the same number, so every backup counts.
+    fn raise_alone(
+        targets: &[&dyn Target],
+        mut note: RestoreNote,
+        local_revision: i64,
         member: &mut NewMember,
     ) -> anyhow::Result<Self> {
-        let targets: Vec<_> = surroundings.shared.iter().map(|it| &**it).collect();
-        let note = RestoreNote {
-            history: source.to_owned(),
-            revision,
-            bootstrap_id: member.identity.cluster_id,
-            bump: member.bump_revisions,
-        };
-        if note.bump == 0 {
-            return Ok(Self(note));
+        let highest = note.highest_revision(targets).context("find the highest revision")?;
+        let Raise { bump, highest, .. } = note.above(highest.max(local_revision));
+        if note.bump == REVISION_STEP {
+            note.bump = bump;
+            member.bump_revisions = bump;
+        } else if note.revision.saturating_add_unsigned(note.bump) <= highest {
+            warn_of_low_bump(highest, bump);
         }
-        let raise = note.raise(&targets, member.identity.me.0);
+        Ok(Self(note))
+    }
+
+    /// Every host restores by itself, and all must arrive at the same number.
+    fn raise(
+        targets: &[&dyn Target],
+        note: RestoreNote,
+        member: &mut NewMember,
+    ) -> anyhow::Result<Self> {
+        let raise = note.raise(targets, member.identity.me.0);
         let Raise { bump, highest, joins, splits_from, ran_in } =
             raise.context("find the highest archived revision")?;
         if note.bump != REVISION_STEP {
@@ -64,20 +87,16 @@ impl Descent {
                 );
             }
             if note.revision.saturating_add_unsigned(note.bump) <= highest && joins.is_none() {
-                tracing::warn!(
-                    "the archive has revision {highest}, so clients may see revisions twice: \
-                     leave out --bump-revision, or give {bump}"
-                );
+                warn_of_low_bump(highest, bump);
             }
             return Ok(Self(note));
         }
         if let Some(history) = splits_from {
-            bail!(
-                "this restore point was restored before, as the archive {history}, and a member of \
-                 that restore never started. It would take another revision than this one, and be \
-                 refused: {}",
-                ways_out(bump)
-            );
+            output::complain(format_args!(
+                "Warning: this restore point was restored before, as the archive {history}, and a \
+                 member of that restore never started. Give its host --bump-revision {bump}, or the \
+                 other members may refuse it"
+            ));
         }
         if let Some(history) = &joins {
             tracing::info!(
@@ -93,7 +112,7 @@ impl Descent {
         let note = RestoreNote { bump, ..note };
         if joins.is_none()
             && let Some(Raise { bump, highest, .. }) =
-                note.raise_above_copies(&targets).context("read the full backups' revisions")?
+                note.raise_above_copies(targets).context("read the full backups' revisions")?
         {
             // A higher number cannot be chosen here: a late host would not arrive at the others'.
             bail!(
@@ -116,6 +135,13 @@ impl Descent {
         };
         write().with_context(|| format!("write {}", path.display()))
     }
+}
+
+fn warn_of_low_bump(highest: i64, bump: u64) {
+    tracing::warn!(
+        "the archive has revision {highest}, so clients may see revisions twice: leave out \
+         --bump-revision, or give {bump}"
+    );
 }
 
 fn ways_out(bump: u64) -> String {

@@ -167,7 +167,7 @@ pub(in crate::offline) fn restore(
         ));
     }
     args.restore.check_level_for_regions()?;
-    let loader = Loader::of(&member)?;
+    let loader = Loader::appoint(&mut member)?;
     args.restore.make_member(url, member, timeline, |engine| {
         loader.prepare(&data_dir, || regions.write(identities.as_ref(), &data_dir))?;
         load(engine)

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use quorate_cli_common::{
     CliError,
@@ -15,7 +15,7 @@ use quorate_cli_common::{
 };
 use quorate_ctl::{args::bad_arguments, backup_scratch::check_free};
 use quorate_etcd_archive::{
-    ClusterLabel, Goal,
+    ClusterLabel, Goal, RestoreNote,
     lineage::{Backup, Owner},
 };
 use quorate_etcd_disk::backup::{Database, NewMember};
@@ -45,10 +45,10 @@ const OUTDATED_KEY: &str = "This directory of `quorate init` may be an older cop
     one. If it is lost, give a --to-time before the backup key was replaced";
 
 const EXAMPLES: &str =
-    "Run it for every member of the new cluster, with the same source and restore point.
+    "Run it once with --others-join, or else for every member of the new cluster, with the same source and restore point.
 
 Examples:
-  quorate backup restore /srv/backups --to-latest --config-file /etc/quorate/quorate.yaml
+  quorate backup restore /srv/backups --to-latest --others-join --config-file /etc/quorate/quorate.yaml
   quorate backup restore s3://saved/prod --to-time '2026-12-28 14:05 +01:00' --config-file m1.yaml
   quorate backup restore s3://saved/prod --copy before-upgrade --config-file m1.yaml
   quorate backup restore snapshot.db.age --decrypt-with backup.key --data-dir /var/lib/quorate";
@@ -77,6 +77,10 @@ pub(in crate::offline) struct BackupRestoreArgs {
     /// Change nothing, and print the flags that give all hosts this same restore point
     #[arg(long)]
     dry_run: bool,
+    /// Restore only this member. The others of its initial cluster then start with empty data
+    /// directories and --initial-cluster-state existing, and get the data from it
+    #[arg(long)]
+    others_join: bool,
     #[command(flatten)]
     archive: ArchiveRestoreArgs,
 }
@@ -98,10 +102,12 @@ fn restore(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(),
         ));
     };
     let location = location.clone();
+    args.archive.restore.others_join = args.others_join;
     let mut configured = None;
     if let Some(path) = &args.config_file {
         let member = read_config(path).map_err(|why| anyhow!(why))?;
-        check_peers(path, &member, args.archive.restore.member.initial_cluster.is_some())?;
+        let is_listed = args.archive.restore.member.initial_cluster.is_some();
+        check_peers(path, &member, is_listed || args.others_join)?;
         args.archive.restore.configure(member.clone());
         configured = Some(member);
     }
@@ -165,7 +171,7 @@ fn restore(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(),
         }
     };
     if !is_named && goal == Goal::Latest {
-        refuse_late_host(&source, catalog.history(), &member)?;
+        warn_of_late_host(&source, catalog.history(), &member);
     }
     let earlier = until_index.map(|index| {
         catalog.until(index).ok_or_else(|| {
@@ -267,21 +273,21 @@ fn confirm(owner: &Owner, backup: &Backup, keys: &Database) -> Result<()> {
     Ok(())
 }
 
-/// Refuses the history that the other hosts of this same restore have begun. Its data is not what
-/// they began with, so they would refuse this member.
-fn refuse_late_host(source: &Source, history: &str, member: &NewMember) -> Result<()> {
+/// Warns of a history that the other hosts of this same restore may have begun. Its data is not what
+/// they began with, so they would refuse this member. Nothing records whether they still run.
+fn warn_of_late_host(source: &Source, history: &str, member: &NewMember) {
     let record =
         source.records.get(history).filter(|it| it.awaited.contains(&member.identity.me.0));
-    if let Some(note) = record.and_then(|it| it.restored.as_ref()) {
-        bail!(
-            "the other hosts were restored from {} at revision {}, and still wait for this member: \
-             name that backup with --history or --copy to join them. To restore all hosts from \
-             their later state, give --history {history}",
-            note.history,
-            note.revision
-        );
+    let note = record.and_then(|it| it.restored.as_ref());
+    let is_same = |note: &&RestoreNote| note.bootstrap_id == member.identity.cluster_id;
+    if let Some(note) = note.filter(is_same).filter(|_| !member.others_join) {
+        output::complain(format_args!(
+            "Warning: this member never started after the restore from {} at revision {}. If the \
+             other members of that restore still run, they will refuse this directory: remove it, \
+             and name that backup with --history or --copy to join them",
+            note.history, note.revision
+        ));
     }
-    Ok(())
 }
 
 fn print_flags(point: &str, member: &NewMember) -> std::io::Result<()> {

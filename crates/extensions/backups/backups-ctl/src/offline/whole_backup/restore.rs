@@ -52,7 +52,7 @@ impl BackupFiles {
 /// file of etcd's keys.
 pub(in crate::offline) fn restore(
     args: &RestoreArgs,
-    member: NewMember,
+    mut member: NewMember,
     name: &Path,
     files: &BackupFiles,
     database: Option<&Database>,
@@ -73,11 +73,10 @@ pub(in crate::offline) fn restore(
     let settings = files.settings.as_ref().filter(|_| regions.is_some());
     let settings =
         settings.map(|it| RegionSettings::read(it, &args.member.decryption)).transpose()?;
-    let loader = Loader::of(&member)?;
-    let has_regions = regions.is_some();
+    let loader = regions.is_some().then(|| Loader::appoint(&mut member)).transpose()?;
     args.make_member(name, member, timeline, |engine| {
         descent.map_or(Ok(()), |descent| descent.write(&data_dir))?;
-        if let Some(regions) = regions {
+        if let Some((regions, loader)) = regions.zip(loader.as_ref()) {
             loader.prepare(&data_dir, || {
                 leave_file(&mut regions.into_plaintext()?, &data_dir, PENDING_REGIONS)?;
                 let Some(settings) = &settings else { return Ok(()) };
@@ -90,7 +89,7 @@ pub(in crate::offline) fn restore(
         }
     })?;
     output::line(format_args!("Restored {} into {}", name.display(), data_dir.display()))?;
-    if has_regions {
+    if let Some(loader) = loader {
         output::line(format_args!(
             "Start all members with --tikv. Member {} then loads the regions, and `quorate ctl \
              doctor` reports restore-unfinished until they are verified.",
