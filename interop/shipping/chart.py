@@ -224,6 +224,8 @@ class Release:
             if step == "backed up":
                 self.helps_in_a_pod()
                 self.settles(3, "a majority again")
+            else:
+                assert [ordinal for ordinal in range(3) if "restoring a cluster" in self.pod(ordinal).log.read_text()] == [0]
             revision = json.loads(self.ctl("get", step, "-w", "json"))["header"]["revision"]
             listing = [self.node.binary, "archive", "list", self.pod(0).volumes["backups"] / "db"]
             until(lambda command=listing, end=revision: re.search(rf"restorable .* to {end}$", run(*command, check=False), re.MULTILINE), "the backup")

@@ -114,7 +114,7 @@ class Life(setup.Site):
 
     def apply(self, block: str = "") -> str:
         """Takes the steps, and hands the application its files. A repeat then has nothing to change."""
-        printed = run("bash", "-ec", block or self.apply_block, cwd=self.home, timeout=600)
+        printed = run("bash", "-ec", block or self.apply_block, cwd=self.home, timeout=600, stdin=subprocess.DEVNULL)
         with self.handing_out:
             shutil.copytree(self.home / "prod/clients/app", self.home / "app", dirs_exist_ok=True)
         again = run("quorate", "init", "prod", cwd=self.home)
@@ -356,10 +356,11 @@ class Life(setup.Site):
         """The writes up to the printed moment must stay, and in any case those up to `safe_until`."""
         shutil.copy(next(self.home.glob("quorate_*.deb")), self.home / "prod/quorate.deb")
         printed = self.apply(self.restore_block)
-        # Earlier lines may be of the rehearsal.
-        moments = set(re.findall(r"etcd's keys are those of revision \d+, at (?:an unknown time between )?(\S+Z)", printed)[-len(self.hosts):])
-        assert len(moments) == 1, printed
-        moment = max(datetime.fromisoformat(moments.pop()).timestamp(), safe_until)
+        assert set(re.findall(r"== (\w+): install.sh '--(?:re)?stage'", printed)) == {self.hosts[0]}, printed
+        # The host restores again if the old cluster has archived more meanwhile.
+        moments = re.findall(r"etcd's keys are those of revision \d+, at (?:an unknown time between )?(\S+Z)", printed)
+        assert len(moments) in (1, 2), printed
+        moment = max(datetime.fromisoformat(moments[-1]).timestamp(), safe_until)
         with self.handing_out:
             self.written = {key: at for key, at in self.written.items() if at <= moment}
 
@@ -371,6 +372,8 @@ class Life(setup.Site):
         assert "no member was stopped" in run("bash", "-ec", mistaken, cwd=self.home, check=False)
         assert processes == [self.machines[host].unit("MainPID") for host in self.hosts]
         self.restore(time.time())
+        for host in self.hosts:
+            assert self.machines[host].sh("ls -d /var/lib/quorate/.before-restore-*/member"), f"{host} has not kept its former data"
         assert "these steps were taken" in run("sh", "steps", cwd=self.home, check=False)
 
     def older_copy_is_refused(self) -> None:

@@ -247,6 +247,9 @@ class Site(setup.Site):
             self.follow(block)
         for host in HOSTS:
             self.start_pod(host, "etcd.yaml")
+            # A kubelet would restart a member that has started before the restored one.
+            listing = ("--endpoints", f"https://{HOSTS[0]}:2379", "member", "list", "--consistency=s")
+            until(lambda call=listing: "started" in self.ctl(*call, check=False), "the restored member")
         self.assert_whole("restored pods")
 
     def walk(self) -> None:

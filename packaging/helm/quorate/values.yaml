@@ -38,7 +38,7 @@ backup:
   # A Secret with the backup.pub of `quorate backup keygen backup`.
   publicKeySecret: ""
 
-# Pods that may found a cluster restore this backup instead.
+# In place of an empty cluster, the first pod restores this backup, and the others join it.
 restore:
   from: ""
   # Further flags of `quorate backup restore`, such as --to-latest.

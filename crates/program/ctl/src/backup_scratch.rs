@@ -1,14 +1,19 @@
 //! Scratch space for downloads and trial restores. It may share a disk with a member, so it leaves
-//! a reserve.
+//! a reserve. So does a restore beside a member's data.
 
 use std::{
-    fmt, io,
+    fmt,
+    io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use anyhow::Context;
-use quorate_cli_common::{CliError, go};
+use quorate_cli_common::{
+    CliError,
+    datadir::{BFT_DIR, holds_member},
+    go,
+};
 use quorate_duties::DiskUser;
 use quorate_engine::Engine;
 use quorate_storage::{EngineConfig, RedbEngine};
@@ -40,13 +45,24 @@ impl fmt::Display for NoRoom {
         if self.reserve_bytes == 0 {
             return f.write_str(": make room, or choose another disk");
         }
-        write!(f, " beside a reserve of {reserve}: make room, or give another --scratch-dir")
+        let other_way = if member_beside(&self.dir).is_some() {
+            "stop that member and move its data to another disk"
+        } else {
+            "give another --scratch-dir"
+        };
+        write!(f, " beside a reserve of {reserve}: make room, or {other_way}")
     }
 }
 
-/// Like [`check_room`] without a reserve, for the disk of a member that is not running.
+/// Like [`check_room`] for a new member's directory, with [the reserve of a
+/// restore](Reserve::of_restore).
 pub fn check_free(dir: &Path, needed_bytes: u64) -> Result<(), NoRoom> {
-    Reserve { dir: dir.to_owned(), bytes: 0 }.check(needed_bytes)
+    Reserve::of_restore(dir).check(needed_bytes)
+}
+
+/// The data directory of a member, if `dir` is a folder of one.
+fn member_beside(dir: &Path) -> Option<&Path> {
+    dir.parent().filter(|it| it.is_dir() && (holds_member(it) || it.join(BFT_DIR).exists()))
 }
 
 /// Fails if `dir` is known to have fewer than `needed_bytes` free above its reserve.
@@ -62,12 +78,28 @@ pub fn scratch_engine(dir: &Path) -> anyhow::Result<Box<dyn Engine>> {
 
 /// The bytes that scratch files leave free on a directory's disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Reserve {
+pub struct Reserve {
     dir: PathBuf,
     pub(crate) bytes: u64,
 }
 
 impl Reserve {
+    /// The reserve of a restore into `dir`. It has one if `dir` is a folder of another member's data
+    /// directory, since that member may serve. Otherwise it may use the whole disk.
+    pub fn of_restore(dir: &Path) -> Self {
+        Self { dir: dir.to_owned(), bytes: member_beside(dir).map_or(0, |it| Self::of(it).bytes) }
+    }
+
+    /// The real disk, on which writes fail before they reach the reserve.
+    pub fn disk(self) -> Arc<dyn Vfs> {
+        if self.bytes == 0 { Arc::new(RealVfs) } else { Arc::new(Reserved(RealVfs, self)) }
+    }
+
+    /// Wraps a file on this disk, so that its writes fail before they reach the reserve.
+    pub fn guard<W: Write>(self, file: W) -> Reserved<W> {
+        Reserved(file, self)
+    }
+
     pub(crate) fn of(dir: &Path) -> Self {
         let bytes = rustix::fs::statvfs(dir).map_or(0, |disk| {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
@@ -86,7 +118,8 @@ impl Reserve {
         }
     }
 
-    fn admit(&self, bytes: u64) -> io::Result<()> {
+    /// Fails if a write of `bytes` would reach the reserve.
+    pub fn admit(&self, bytes: u64) -> io::Result<()> {
         self.check(bytes).map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))
     }
 }
@@ -99,7 +132,18 @@ fn reserve_bytes(disk_bytes: u64, free_bytes: u64) -> u64 {
 
 /// A disk or a file that keeps a reserve.
 #[derive(Debug)]
-struct Reserved<T>(T, Reserve);
+pub struct Reserved<T>(T, Reserve);
+
+impl<W: Write> Write for Reserved<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.1.admit(bytes.len() as u64)?;
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 impl Vfs for Reserved<RealVfs> {
     quorate_vfs::forward_vfs!(
@@ -187,6 +231,22 @@ mod tests {
             assert_eq!((outcomes, file.size_bytes().unwrap()), ([size > 0; 2], size));
         }
         assert!(Reserve::of(home.path()).bytes > 0);
+    }
+
+    #[test]
+    fn restore_keeps_a_reserve_only_beside_a_member() {
+        let home = tempfile::tempdir().unwrap();
+        let staged = home.path().join("staged");
+        assert_eq!(Reserve::of_restore(&staged).bytes, 0);
+        for name in ["identity", BFT_DIR] {
+            std::fs::write(home.path().join(name), "").unwrap();
+            assert!(Reserve::of_restore(&staged).bytes > 0, "{name}");
+            std::fs::remove_file(home.path().join(name)).unwrap();
+        }
+        let full = Reserve { dir: home.path().to_owned(), bytes: u64::MAX };
+        assert!(full.clone().guard(Vec::new()).write_all(b"x").is_err());
+        let file = full.disk().open(&staged, Open::Create).unwrap();
+        assert!(file.write_all_at(b"x", 0).is_err());
     }
 
     #[test]

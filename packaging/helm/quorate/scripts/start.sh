@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154
 # Decides whether this pod restarts, founds, joins or replaces a member, and then becomes the server.
 # Any step may be cut short: the next start reads the membership again and goes on from there.
-# Under the name restore.sh it only fills a founder's empty volume from a backup, in an init container, which no probe cuts short.
+# Under the name restore.sh it only fills an empty volume from a backup, in an init container, which no probe cuts short.
 
 ordinal=${ETCD_NAME##*-}
 # This file lasts as long as the pod, and the data directory as long as the volume.
@@ -39,7 +39,7 @@ restarts() {
     return 1
 }
 
-# Whether pod 0 is founding a cluster of this size, in which this pod has yet to run. No majority is there to log in with.
+# Whether pod 0 is founding or has restored a cluster of this size, in which this pod has yet to run. No majority is there to log in with.
 is_expected() {
     if ! members=$(ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379" ETCDCTL_USER='' ETCDCTL_PASSWORD='' \
         quorate ctl member list --consistency=s --command-timeout=30s 2>&1); then
@@ -49,17 +49,24 @@ is_expected() {
         return 1
     fi
     [ "$(echo "$members" | wc -l)" -eq "$FOUNDERS" ] &&
-        [ "$(member_column "$ordinal" 3)" = "$ETCD_NAME" ] &&
+        { [ "$(member_column "$ordinal" 3)" = "$ETCD_NAME" ] || [ "$(member_column "$ordinal" 6)" = true ]; } &&
         [ -z "$(member_column "$ordinal" 5)" ]
 }
 
-# Each founder restores the same moment. The result is a new cluster, which refuses a pod with an earlier volume.
+# Whether only pod 0 restores, and the others join it. For an earlier feature level or release, each founder restores the same moment.
+restores_once() {
+    ! printf '%s' "$RESTORE_ARGS" | tr '\n' = | grep -Eq -e '--feature-level=[0-7](=|$)' &&
+        quorate backup restore --help | grep -q -e --others-join
+}
+
+# The result is a new cluster, which refuses a pod with an earlier volume.
 restores() (
+    if restores_once; then set -- --others-join; else set --; fi
     set -f
     IFS='
 '
     # shellcheck disable=SC2086
-    quorate backup restore "$RESTORE_FROM" $RESTORE_ARGS --data-dir "$ETCD_DATA_DIR" --name "$ETCD_NAME" --initial-cluster "$(founders)" \
+    quorate backup restore "$RESTORE_FROM" $RESTORE_ARGS "$@" --data-dir "$ETCD_DATA_DIR" --name "$ETCD_NAME" --initial-cluster "$(founders)" \
         --initial-cluster-token "$MEMBERS_DOMAIN" --initial-advertise-peer-urls "$(peer_url "$ordinal")"
 )
 
@@ -68,11 +75,20 @@ founds() {
         say "waiting for a majority; if this cluster has never run, upgrade with --no-hooks --set bootstrap=true and delete the pods"
         return 1
     fi
-    if [ -n "${RESTORE_FROM:-}" ]; then
-        say "waiting for the cluster that the init container has found; delete this pod to restore instead"
-        return 1
-    fi
     cluster=$(founders)
+    if [ -n "${RESTORE_FROM:-}" ]; then
+        if [ "$ordinal" -eq 0 ] || ! restores_once; then
+            say "waiting for the cluster that the init container has found; delete this pod to restore instead"
+            return 1
+        fi
+        if ! is_expected; then
+            say "waiting until $SET_NAME-0 has restored the backup"
+            return 1
+        fi
+        say "joining the restored cluster"
+        state=existing
+        return 0
+    fi
     # Every earlier cluster had a pod 0. If that has kept its volume, the empty pods must not make a majority without it.
     if [ "$ordinal" -ne 0 ] && ! is_expected; then
         say "waiting until $SET_NAME-0 bootstraps a cluster, or serves the one that it has"
@@ -111,6 +127,7 @@ begins() {
 }
 
 if [ "$0" = restore.sh ]; then
+    if [ "$ordinal" -ne 0 ] && restores_once; then exit 0; fi
     # A pod that finds a cluster joins it instead.
     until holds_member || [ "$ordinal" -ge "$FOUNDERS" ] || read_members; do
         say "restoring a cluster of $FOUNDERS"

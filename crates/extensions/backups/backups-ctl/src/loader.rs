@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use quorate_cli_common::datadir::{PENDING_REGIONS, awaited_regions};
+use quorate_ctl::backup_scratch::Reserve;
 use quorate_etcd_disk::backup::NewMember;
 use quorate_vfs::{RealVfs, Vfs};
 
@@ -65,7 +66,7 @@ pub(crate) fn leave_file(from: &mut dyn Read, data_dir: &Path, name: &str) -> Re
     let path = data_dir.join(name);
     let mut write = || {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        io::copy(from, &mut file)?;
+        io::copy(from, &mut Reserve::of_restore(data_dir).guard(&mut file))?;
         file.sync_all()?;
         RealVfs.sync_dir(data_dir)
     };

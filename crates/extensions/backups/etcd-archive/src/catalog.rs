@@ -6,6 +6,7 @@ use quorate_sorted::SharedSort;
 use crate::{
     Error, clock,
     names::{self, BaseName, SegmentName},
+    object::Object,
     writers::{ForkPoint, Writers},
 };
 
@@ -156,6 +157,15 @@ impl Catalog {
         earlier.segments.retain(|segment| segment.last <= index);
         let end = earlier.stretches().pop()?.to;
         (end.index == index).then_some(earlier)
+    }
+
+    /// The mark of the last change in its segments, if that is known. Unlike the last index and
+    /// time, it stays the same while an idle cluster archives or elects leaders.
+    pub fn last_mark(&self, target: &dyn Target) -> Option<u32> {
+        let last = self.segments.last()?;
+        let is_at_end = self.bases.last().is_none_or(|base| base.index <= last.last);
+        let segment = Object::get(target, &last.object(&self.history)).ok()?;
+        Some(segment.head.last.mark).filter(|mark| is_at_end && *mark != 0)
     }
 
     fn cut_at(mut self, fork: Option<ForkPoint>) -> Self {

@@ -7,7 +7,10 @@ use quorate_cli_common::{
     datadir::{JOINED_STORE_DIR, holds_member, member_dir::MEMBER},
     progress::files::{self, Metered},
 };
-use quorate_ctl::offline::{LoadStore, WriteState, disk, scratch};
+use quorate_ctl::{
+    backup_scratch::Reserve,
+    offline::{LoadStore, WriteState, disk, scratch},
+};
 use quorate_etcd_bft_server::{BftDirectory, StoppedBftMember};
 use quorate_vfs::RealVfs;
 
@@ -32,7 +35,7 @@ pub(crate) fn restore(data_dir: &Path, bump_revisions: u64, load: LoadStore<'_>)
         "data-dir \"{}\" not empty: it holds a member that runs Raft",
         data_dir.display()
     );
-    let mut directory = BftDirectory::open(disk(), data_dir)?;
+    let mut directory = BftDirectory::open(Reserve::of_restore(data_dir).disk(), data_dir)?;
     let (_home, engine) = scratch(data_dir)?;
     directory.restore(bump_revisions, || load(engine)).context("restore the backup")
 }

@@ -142,12 +142,6 @@ pub enum Refusal {
     HiddenRole(String),
 }
 
-impl Refusal {
-    /// Words in the message of every refusal that the cluster's record causes, by which a script
-    /// tells it from other failures.
-    pub const WORDS: &str = "description in force";
-}
-
 impl Declaration {
     /// `changes` are the ids of all changes up to that of `record`.
     pub fn new(record: Record, changes: Vec<String>) -> Self {

@@ -202,7 +202,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
     } else {
         source.check_new_cluster(member)?;
         let member = member.new_member(0)?;
-        stages::follow(|meter| restore(&data_dir, member, load, meter))?
+        stages::follow(|meter| restore(&super::disk(), &data_dir, member, load, meter))?
     };
     log_members(&restored);
     print_summary("Imported into", &data_dir, hash)?;

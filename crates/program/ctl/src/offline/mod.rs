@@ -247,7 +247,8 @@ pub fn disk() -> Arc<dyn Vfs> {
 /// signal leaves the unencrypted values behind.
 pub fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
     let home = TempDir::with_prefix_in(".quorate-", dir).context("make a temporary directory")?;
-    let engine = RedbEngine::open(disk(), home.path(), EngineConfig::default())?;
+    let disk = crate::backup_scratch::Reserve::of_restore(dir).disk();
+    let engine = RedbEngine::open(disk, home.path(), EngineConfig::default())?;
     for entry in std::fs::read_dir(&home).context("list a temporary directory")? {
         std::fs::remove_file(entry?.path()).context("unlink a temporary file")?;
     }

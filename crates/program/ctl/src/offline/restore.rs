@@ -35,6 +35,7 @@ use quorate_etcd_kv::{
 use crate::{
     args::bad_arguments,
     backup_keys::DecryptionArgs,
+    backup_scratch::Reserve,
     slot::{self, Slot},
 };
 
@@ -400,7 +401,8 @@ impl RestoreArgs {
         super::bft::refuse_member(&data_dir)?;
         let others = member.identity.members.values().filter(|it| it.id != member.identity.me);
         let joiners = listed(others.filter(|_| member.others_join).map(|it| &it.name));
-        let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
+        let disk = Reserve::of_restore(&data_dir).disk();
+        let restored = stages::follow(|meter| restore(&disk, &data_dir, member, load, meter))?;
         let revision = restored.hash.hash_revision;
         if bump_revisions > 0 {
             tracing::info!(

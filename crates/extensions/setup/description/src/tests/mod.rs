@@ -156,7 +156,7 @@ fn edited_copy_is_refused_whatever_its_serial_number() {
     cluster.apply(&declared("a b", "app=/app/")).unwrap();
     for changes in ["a", "a x", "a x y"] {
         let refusal = cluster.apply(&declared(changes, "guest")).unwrap_err().to_string();
-        for words in [Refusal::WORDS, r#"users: ["app=/app/"]"#, "--supersede b"] {
+        for words in ["description in force", r#"users: ["app=/app/"]"#, "--supersede b"] {
             assert!(refusal.contains(words), "{refusal}");
         }
     }
@@ -174,7 +174,7 @@ fn retired_ca_never_returns() {
     }
     let refusal = cluster.apply(&declared("a b c d", "")).unwrap_err();
     assert_eq!(refusal, Refusal::RetiredCa(1));
-    assert!(refusal.to_string().contains(Refusal::WORDS));
+    assert!(refusal.to_string().contains("description in force"));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn other_repository_is_refused_unless_the_cluster_has_no_record() {
     assert_eq!(moved.check_repository(&cluster.access()), Ok(()));
     cluster.apply(&declared("a", "")).unwrap();
     let refusal = moved.check_repository(&cluster.access()).unwrap_err();
-    assert!(refusal.to_string().contains(Refusal::WORDS));
+    assert!(refusal.to_string().contains("description in force"));
     cluster.apply(&moved).unwrap();
     assert_eq!(moved.check_repository(&cluster.access()), Ok(()));
 }
@@ -207,7 +207,7 @@ fn unreadable_record_refuses_every_declaration() {
         cluster.grant(RECORD_ROLE, key, "");
         assert_eq!(cluster.apply(&declared("a", "")), Err(Refusal::Unreadable));
     }
-    assert!(Refusal::Unreadable.to_string().contains(Refusal::WORDS));
+    assert!(Refusal::Unreadable.to_string().contains("description in force"));
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn replaced_backup_key_never_returns() {
     cluster.apply(&deployed("raft", 2)).unwrap();
     let refusal = cluster.apply(&deployed("raft", 1)).unwrap_err();
     assert_eq!(refusal, Refusal::ReplacedKeys { key: "backup-key", number: 2 });
-    assert!(refusal.to_string().contains(Refusal::WORDS));
+    assert!(refusal.to_string().contains("description in force"));
 }
 
 #[test]

@@ -11,16 +11,24 @@
 #   --resolve SOURCE [FLAGS]    prints what a restore would choose, and changes nothing
 #   --check [SOURCE [FLAGS]]    finds what would fail a restore; with a source, restores into scratch space
 #   --restore SOURCE [FLAGS]    it is stopped or new, and gets the data of a backup; needs backup.key here
+#   --stage MARK SOURCE [FLAGS] restores beside its data, for a cluster that the others join; needs backup.key here
+#   --restage MARK SOURCE ...   does that again if the source has changed since
+#   --swap MARK                 it is stopped or new, sets its data aside, and takes the staged data
+#   --vacate [--check]          it is stopped or new, sets its data aside, and is to join the restored cluster
 # The work is done by `quorate install-host`. This script finds a program that has that command.
 set -eu
 cd "$(dirname "$0")"
 
-# The 1 is the version of the interface between this directory and the program.
+# The version of the interface between this directory and the program that this option needs.
+case "${1:-}" in
+--stage | --restage | --swap | --vacate | --resolve | --stop) version=2 ;;
+*) version=1 ;;
+esac
 is_usable() {
-    [ "$("$1" install-host 1 --probe 2>/dev/null </dev/null)" = usable ]
+    [ "$("$1" install-host "$version" --probe 2>/dev/null </dev/null)" = usable ]
 }
 
-! is_usable /usr/bin/quorate || exec /usr/bin/quorate install-host 1 "$@"
+! is_usable /usr/bin/quorate || exec /usr/bin/quorate install-host "$version" "$@"
 
 # The host has no program yet, or an older one. /dev/shm, /run and /tmp may be mounted with noexec.
 if [ -e quorate ] || [ -e quorate.deb ]; then
@@ -32,12 +40,18 @@ if [ -e quorate ] || [ -e quorate.deb ]; then
     [ ! -e quorate ] || install -D -m 755 quorate "$program"
     is_usable "$program" || [ ! -e quorate.deb ] || dpkg-deb --extract quorate.deb "$scratch"
     if is_usable "$program"; then
-        "$program" install-host 1 "$@"
+        "$program" install-host "$version" "$@"
         exit
     fi
 fi
 # At this status, `on` repeats the call with all the programs that it has.
 [ ! -e .first-attempt ] || exit 69
+# Release 0.5.0 can stop a member too, but it would also stop a server without a token.
+version=1
+if [ "$*" = --stop ] && grep -qsi '^initial-cluster-token:' /etc/quorate/quorate.yaml && is_usable /usr/bin/quorate; then
+    /usr/bin/quorate install-host 1 --stop
+    exit
+fi
 echo "/usr/bin/quorate is missing or older than these files, and no program that came with them runs here.
 Put the package of init's release for this host into init's directory as quorate.deb, or install it here.
 To keep the host's release, put only that package's program into init's directory, as quorate" >&2

@@ -192,6 +192,41 @@ fn restore_brings_the_description_into_force_and_refuses_an_older_copy() {
 }
 
 #[test]
+fn one_member_is_restored_beside_its_data_and_the_others_join() {
+    let scratch = tempfile::tempdir().unwrap();
+    let names = ["a", "b", "c"];
+    let home = init(scratch.path(), &names);
+    let members = start(&home, &names);
+    await_archived(scratch.path(), revision(&home));
+    let last_change = || {
+        let listed = run(scratch.path(), "backup list backups -w json").unwrap();
+        serde_json::from_str::<serde_json::Value>(&listed).unwrap()["histories"][0]["lastChange"]
+            .clone()
+    };
+    let refusal = take_steps(&home, "--restore").unwrap_err();
+    for words in ["etcd's keys are those of revision", "serves now is at", "stop all members"] {
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    // This change makes no revision.
+    let before = last_change();
+    wait_for(|| ctl(&home, "role add late"));
+    wait_until("the archived role", || last_change() != before);
+    drop(members);
+
+    take_steps(&home, "--restore").unwrap();
+    for name in names {
+        let data = fs::read_dir(home.join(format!("prod/hosts/{name}/data"))).unwrap();
+        let kept = data.filter(|it| it.as_ref().unwrap().path().join("member").exists());
+        assert_eq!(kept.count(), 1, "{name}");
+    }
+    let _first = Program::start_in(&home, "server --config-file=prod/hosts/a/quorate.yaml");
+    wait_for(|| ctl(&home, "member list --consistency=s"));
+    let _others = start(&home, &names[1..]);
+    assert_eq!(wait_for(|| ctl(&home, "get greeting")), "greeting\nhello\n");
+    wait_for(|| ctl(&home, "role get late"));
+}
+
+#[test]
 fn tenants_come_into_force_while_serving_and_in_a_restore() {
     let scratch = tempfile::tempdir().unwrap();
     let home = scratch.path();

@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File},
-    io::{BufReader, BufWriter, Read},
+    io::{self, BufReader, BufWriter, Read, Write},
     mem::take,
     os::unix::fs::OpenOptionsExt,
     path::Path,
@@ -28,10 +28,27 @@ use crate::{
 /// The memory for changes that are not merged yet.
 const OVERLAY_BYTES_MAX: usize = 256 << 20;
 
+/// Fails if the disk has no room for a write of so many bytes.
+type Admit<'a> = &'a dyn Fn(u64) -> io::Result<()>;
+
+/// A file whose writes are admitted first.
+struct Admitted<'a>(&'a File, Admit<'a>);
+
+impl Write for Admitted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.1(bytes.len() as u64)?;
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 impl RegionArchive {
     /// Writes the regions of `restore_point` as a plain backup to `path`, and syncs that file.
-    /// Meanwhile it needs room for a second one beside it. `progress` is called after each
-    /// increment. A damaged base is replaced by the one before.
+    /// Meanwhile it needs room for a second one beside it, and `admit` may refuse each write.
+    /// `progress` is called after each increment. A damaged base is replaced by the one before.
     ///
     /// # Errors
     /// An object is missing, damaged or encrypted to other keys; or the disk fails.
@@ -40,12 +57,19 @@ impl RegionArchive {
         restore_point: &RegionRestorePoint,
         identities: Option<&BackupIdentities>,
         path: &Path,
+        admit: Admit<'_>,
         progress: &dyn Fn(),
     ) -> Result<BackupFileInfo> {
         let mut restore_point = restore_point.clone();
         loop {
-            let restored =
-                self.restore_within(OVERLAY_BYTES_MAX, &restore_point, identities, path, progress);
+            let restored = self.restore_within(
+                OVERLAY_BYTES_MAX,
+                &restore_point,
+                identities,
+                path,
+                admit,
+                progress,
+            );
             let Err(failure) = restored else { return restored };
             // The failure may be an increment's, the key's or the disk's, which no base avoids.
             let Some(earlier) = restore_point.others.restore_point(restore_point.timestamp) else {
@@ -66,6 +90,7 @@ impl RegionArchive {
         restore_point: &RegionRestorePoint,
         identities: Option<&BackupIdentities>,
         path: &Path,
+        admit: Admit<'_>,
         progress: &dyn Fn(),
     ) -> Result<BackupFileInfo> {
         let mut base = Some(self.manifest(&restore_point.base.name(BASES))?);
@@ -74,7 +99,7 @@ impl RegionArchive {
                 Some(base) => self.stream(base, identities)?,
                 None => Box::new(File::open(path).map_err(failed("read", path))?),
             };
-            merge_into(path, overlay, input, restore_point.timestamp)
+            merge_into(path, admit, overlay, input, restore_point.timestamp)
         };
         let mut overlay = Overlay::default();
         let names =
@@ -106,6 +131,7 @@ impl RegionRestorePoint {
 
 fn merge_into(
     path: &Path,
+    admit: Admit<'_>,
     overlay: Overlay,
     input: Box<dyn Read>,
     timestamp: u64,
@@ -115,12 +141,14 @@ fn merge_into(
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
     let file = file.map_err(failed("create", &draft))?;
     let info = FileReader::begin(&mut input)
-        .and_then(|reader| overlay.merge(reader, &mut BufWriter::new(&file), timestamp))
+        .and_then(|reader| {
+            overlay.merge(reader, &mut BufWriter::new(Admitted(&file, admit)), timestamp)
+        })
         .inspect_err(|_| _ = fs::remove_file(&draft))?;
     file.sync_all().and_then(|()| fs::rename(&draft, path)).map_err(failed("write", path))?;
     Ok(info)
 }
 
-fn failed(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Error + use<> {
+fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
     during(format!("{verb} {}", path.display()))
 }

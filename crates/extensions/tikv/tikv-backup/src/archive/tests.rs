@@ -63,7 +63,14 @@ impl Fixture {
     fn restore(&self, timestamp: u64, overlay_bytes_max: usize) -> Result<Model> {
         let restore_point = self.archive.catalog()?.restore_point(timestamp).unwrap();
         let path = self.home.path().join("restored");
-        self.archive.restore_within(overlay_bytes_max, &restore_point, None, &path, &|| {})?;
+        self.archive.restore_within(
+            overlay_bytes_max,
+            &restore_point,
+            None,
+            &path,
+            &|_| Ok(()),
+            &|| {},
+        )?;
         let file = fs::read(path).unwrap();
         let mut model = Model::new();
         let mut input = &file[..];
@@ -260,8 +267,15 @@ fn damaged_base_of_regions_is_replaced_by_the_one_before() {
         fixture.increment(to, &[]);
     }
     let restore_point = fixture.archive.catalog().unwrap().restore_point(40).unwrap();
-    let restore =
-        || fixture.archive.restore(&restore_point, None, &fixture.home.path().join("f"), &|| {});
+    let restore = || {
+        fixture.archive.restore(
+            &restore_point,
+            None,
+            &fixture.home.path().join("f"),
+            &|_| Ok(()),
+            &|| {},
+        )
+    };
     let intact = restore().unwrap().checksum;
     let bases = fixture.names(BASES);
     fixture.archive.target.put(&bases[2], "damaged".into()).unwrap();
@@ -398,6 +412,9 @@ fn archive_of_regions_of_version_1_is_restored() {
     assert_eq!(shown(*range.start()), "txn:a=1 txn:b=1 raw-v1:r=1 raw-v1:s=1");
     assert_eq!(shown(*range.end()), "txn:a=2 txn:c=2 raw-v1:r=2 raw-v1:t=2");
     let last = fixture.archive.catalog().unwrap().restore_point(*range.end()).unwrap();
-    let info = fixture.archive.restore(&last, None, &fixture.home.path().join("file"), &|| {});
+    let path = fixture.home.path().join("file");
+    let no_room = |_| Err(std::io::ErrorKind::StorageFull.into());
+    assert!(fixture.archive.restore(&last, None, &path, &no_room, &|| {}).is_err());
+    let info = fixture.archive.restore(&last, None, &path, &|_| Ok(()), &|| {});
     assert_eq!(info.unwrap().contents.keyspaces[&1], "later");
 }

@@ -129,6 +129,14 @@ pub fn vacate(dir: &Path, more: &[&str]) -> Result<()> {
     Layout::of(dir).vacate(more)
 }
 
+/// Refuses the directory of a member that runs.
+///
+/// # Errors
+/// Another process uses the directory, or the disk fails.
+pub fn check_unused(dir: &Path) -> Result<()> {
+    if holds_member(dir) { Layout::of(dir).lock().map(drop) } else { Ok(()) }
+}
+
 /// Refuses the directory of a store that is not a member, as the place of a new member. With both
 /// in it, neither would start.
 ///
@@ -148,6 +156,7 @@ pub fn refuse_joined_store(dir: &Path) -> Result<()> {
 /// # Errors
 /// `dir` holds a member or a store; those of the restore and of [`arrange`].
 pub fn restore(
+    disk: &Arc<dyn Vfs>,
     dir: &Path,
     member: NewMember,
     load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
@@ -172,8 +181,7 @@ pub fn restore(
         }
         load(engine)
     };
-    let restored =
-        quorate_etcd_disk::backup::restore(&(Arc::new(RealVfs) as _), dir, member, load, meter)?;
+    let restored = quorate_etcd_disk::backup::restore(disk, dir, member, load, meter)?;
     layout.arrange()?;
     layout.follow_feature_level(feature_level)?;
     Ok(restored)

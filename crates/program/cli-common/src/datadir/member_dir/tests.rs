@@ -325,7 +325,8 @@ fn restore_passes_the_guard_of_a_removed_member_but_no_flat_member() {
         let members = crate::flags::first_members("m", "http://localhost:2380", None).unwrap();
         let identity = quorate_etcd_disk::identity::initial_identity("m", &members, "t").unwrap();
         crate::progress::stages::follow(|meter| {
-            restore(dir, NewMember::new(identity), |engine| Ok(Store::open(engine)?), meter)
+            let disk = Arc::new(RealVfs) as _;
+            restore(&disk, dir, NewMember::new(identity), |engine| Ok(Store::open(engine)?), meter)
         })
     };
     unlinked(dir, "a");
@@ -366,7 +367,7 @@ fn restore_leaves_a_joined_store_alone() {
     let identity = quorate_etcd_disk::identity::initial_identity("m", &members, "t").unwrap();
     let load = |_| bail!("the backup was read");
     let outcome = crate::progress::stages::follow(|meter| {
-        restore(dir.path(), NewMember::new(identity), load, meter)
+        restore(&(Arc::new(RealVfs) as _), dir.path(), NewMember::new(identity), load, meter)
     });
     let error = outcome.map(drop).unwrap_err().to_string();
     assert!(error.contains("holds a store that is not a member"), "{error}");

@@ -9,6 +9,7 @@ use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit},
 };
+use quorate_ctl::backup_scratch::Reserve;
 use quorate_etcd_archive::{
     Catalog, Error, Goal, Offer, Point, RestorableTimes, Restore, RestorePoint,
 };
@@ -189,7 +190,10 @@ impl RegionRestore {
         let total = Some(restore_point.increments());
         let progress =
             ProgressReporter::begin("replay regions", ProgressUnit::Items("increments"), total);
-        let written = self.archive.restore(restore_point, identities, &path, &|| progress.add(1));
+        let reserve = Reserve::of_restore(data_dir);
+        let admit = &|bytes| reserve.admit(bytes);
+        let written =
+            self.archive.restore(restore_point, identities, &path, admit, &|| progress.add(1));
         progress.end(written).context(WAYS_OUT)?;
         Ok(RealVfs.sync_dir(data_dir)?)
     }

@@ -1,6 +1,6 @@
 //! `archive restore`: a base, and the changes after it up to a restore point.
 
-use std::{path::Path, sync::Arc};
+use std::{io::Seek, path::Path, sync::Arc};
 
 use anyhow::{Context, anyhow, bail};
 use clap::{ArgGroup, Args};
@@ -11,7 +11,8 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit, files::Metered},
 };
 use quorate_ctl::{
-    args::bad_arguments, backup_source::BeforeCompaction, offline::restore::RestoreArgs,
+    args::bad_arguments, backup_scratch::Reserve, backup_source::BeforeCompaction,
+    offline::restore::RestoreArgs,
 };
 use quorate_engine::Engine;
 use quorate_etcd_archive::{
@@ -199,7 +200,10 @@ pub(in crate::offline) fn load_observed(
     let copy = UnnamedFile::create_in(data_dir)
         .with_context(|| format!("make a temporary file in {}", data_dir.display()))?;
     let progress = ProgressReporter::begin("download full backup", ProgressUnit::Bytes, None);
-    let mut reached = progress.end(restore.download(copy.file()))?.revision;
+    let mut file = copy.file();
+    let clear = |_: &mut _| copy.file().set_len(0).and_then(|()| copy.file().rewind());
+    let base = restore.download_into(&mut Reserve::of_restore(data_dir).guard(&mut file), clear);
+    let mut reached = progress.end(base)?.revision;
     let database = Database::open_backup(&Metered(copy), Path::new(UnnamedFile::PATH))?;
     confirm(&database)?;
     let mut store = quorate_ctl::offline::load(&database, engine)?;

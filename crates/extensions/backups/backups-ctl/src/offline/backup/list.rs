@@ -47,6 +47,8 @@ struct History {
     lineage: Option<LineageRow>,
     is_forked: bool,
     has_regions: bool,
+    /// A word that differs after each archived change of etcd's keys, leases or users.
+    last_change: Option<String>,
     /// The restore points that cover all of the cluster's APIs.
     moments: Vec<Range>,
     /// The revisions to which etcd's keys restore, even if no time or regions go with them.
@@ -200,9 +202,15 @@ impl History {
         lineage: Option<HistoryRecord>,
     ) -> Result<Self> {
         let name = catalog.history();
-        let (keys, gaps): (Vec<_>, _) =
+        let (keys, gaps): (Vec<Stretch>, _) =
             catalog.stretches().into_iter().partition(|it| it.is_restorable);
+        let last_change =
+            keys.last().map(|Stretch { to, .. }| match catalog.last_mark(&**target) {
+                Some(mark) => format!("{}-{mark:08x}", to.revision),
+                None => format!("{}@{}", to.revision, to.index),
+            });
         Ok(Self {
+            last_change,
             name: name.to_owned(),
             cluster: Cluster::of(
                 catalog.cluster_id(),

@@ -312,7 +312,9 @@ impl ManualArchive {
     fn restored(&self, timestamp: u64) -> (Cluster, Client) {
         let target = Cluster::start(1, "");
         let restore_point = self.archive.catalog().unwrap().restore_point(timestamp).unwrap();
-        self.archive.restore(&restore_point, None, &target.path("file"), &|| {}).unwrap();
+        self.archive
+            .restore(&restore_point, None, &target.path("file"), &|_| Ok(()), &|| {})
+            .unwrap();
         target.ctl(&format!("region backup restore {}", text(&target.path("file")))).unwrap();
         let client = target.client();
         (target, client)

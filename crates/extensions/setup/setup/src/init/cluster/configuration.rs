@@ -24,7 +24,7 @@ pub(in crate::init) struct Configuration {
 }
 
 impl Configuration {
-    pub(super) fn read(path: &Path) -> Result<Self> {
+    pub(in crate::init) fn read(path: &Path) -> Result<Self> {
         Self::parse(path.display().to_string(), read_text(path).map_err(|why| anyhow!(why))?)
     }
 

@@ -1,10 +1,11 @@
 //! Brings a directory's files up to a description.
 
 use anyhow::{Context, Result, anyhow};
+use quorate_archive_target::TargetUrl;
 use quorate_cli_common::output::listed;
 
 use super::{
-    Act, BOOTSTRAPPED, Mode, REHEARSAL, RESTORE,
+    Act, BOOTSTRAPPED, Mode, RESTORE,
     changes::Changes,
     configuration::{Configuration, initial_cluster},
     description::Written,
@@ -42,15 +43,15 @@ pub(super) fn write(
         Some(before) => changed(editor, (before, next), (act, members), &backups, host),
         None => Configuration::first(home, next, &backups, host),
     });
-    let configurations = configurations.collect::<Result<Vec<_>>>()?;
+    let mut configurations = configurations.collect::<Result<Vec<_>>>()?;
+    if next.is_in_place && act.restores_once(wanted.mode) {
+        // No member may bootstrap a cluster in an empty directory, wherever the steps end.
+        configurations.iter_mut().try_for_each(|it| it.set("initial-cluster-state", "existing"))?;
+    }
     keys::write(editor, before, next, act)?;
     write_profile(editor, home, &wanted.hosts)?;
     if let Act::Restore { mark, .. } = act {
         editor.write(RESTORE, mark)?;
-        if let Some(mut first) = configurations.first().filter(|_| next.is_in_place).cloned() {
-            first.set("data-dir", format!("{home}/{REHEARSAL}"))?;
-            editor.write(&format!("{REHEARSAL}.yaml"), &first.content)?;
-        }
     } else if editor.read(RESTORE)?.is_some() {
         editor.write(RESTORE, "")?;
     }
@@ -64,6 +65,9 @@ pub(super) fn write(
             editor.write("bucket.env", &text)?;
             secrets = Some(text)
                 .filter(|text| text.lines().any(|it| !it.is_empty() && !it.starts_with('#')));
+        } else if restores_from_bucket(act) && editor.read("bucket.env")?.is_none() {
+            // `on` sends it to the host that restores.
+            editor.write("bucket.env", BUCKET_ENV)?;
         }
     }
     for (host, configuration) in wanted.hosts.iter().zip(configurations) {
@@ -89,6 +93,11 @@ pub(super) fn write(
         }
     }
     Ok(())
+}
+
+fn restores_from_bucket(act: &Act) -> bool {
+    let is_bucket = |source| matches!(TargetUrl::parse(source), Ok(TargetUrl::Bucket(_)));
+    matches!(act, Act::Restore { source, .. } if is_bucket(source))
 }
 
 /// A host's configuration, with the keys that follow from the description.
@@ -145,9 +154,10 @@ fn changed(
     }
     // On a host, `install.sh` sets the state.
     let joins = !is_known || *act == Act::Replace(host.name.clone());
-    if next.is_in_place && is_restore {
+    let is_bootstrapped = editor.root.join(BOOTSTRAPPED).exists();
+    if next.is_in_place && (is_restore || !is_bootstrapped) {
         configuration.set("initial-cluster-state", "new")?;
-    } else if next.is_in_place && joins && editor.root.join(BOOTSTRAPPED).exists() {
+    } else if next.is_in_place && joins {
         configuration.set("initial-cluster-state", "existing")?;
     }
     Ok(configuration)

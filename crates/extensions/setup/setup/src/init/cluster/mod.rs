@@ -21,12 +21,13 @@ mod repository;
 mod steps;
 mod tenants;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::{fmt::Display, path::Path};
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_kv::FEATURE_LEVEL_RESTORE_GATE;
 
 pub(super) use self::configuration::Configuration;
 pub(super) use self::description::{DAYS, Description, Mode, User};
@@ -37,8 +38,6 @@ use super::{files, files::Editor, home_of, hosts::Host, new_token};
 const DESCRIPTION: &str = "cluster.yaml";
 /// The description as `ctl apply` and a restore read it.
 const DECLARATION: &str = "description.yaml";
-/// For members in place, the data directory of a rehearsal. Its configuration adds `.yaml`.
-const REHEARSAL: &str = ".rehearsal";
 const WRITTEN: &str = ".written.yaml";
 /// The first day's steps create this file. While it exists, no steps found an empty cluster.
 const BOOTSTRAPPED: &str = "founded";
@@ -67,6 +66,16 @@ impl Act {
     /// Whether it restores from `backup-to`, which the operator has not confirmed by naming it.
     fn restores_own_backups(&self) -> bool {
         matches!(self, Self::Restore { source, .. } if source.is_empty())
+    }
+
+    /// Whether it restores one member, which the others join. Byzantine-safe members trust no
+    /// single peer's data, and earlier feature levels cannot keep clients out meanwhile.
+    fn restores_once(&self, mode: Mode) -> bool {
+        let Self::Restore { goal, .. } = self else { return false };
+        let mut words = goal.iter().flat_map(|it| it.splitn(2, '='));
+        let level = words.find(|it| *it == "--feature-level").and_then(|_| words.next());
+        let level = level.and_then(|it| it.parse::<u8>().ok());
+        mode != Mode::Bft && level.is_none_or(|it| it >= FEATURE_LEVEL_RESTORE_GATE)
     }
 }
 

@@ -19,12 +19,16 @@ for argument; do
     arguments="$arguments '$(printf '%s\n' "$argument" | sed "s/'/'\\\\''/g")'"
 done
 
-key='' package=''
+key='' bucket='' package=''
 [ ! -e quorate.deb ] || package=quorate.deb
 sent=$package
 case "${1:-}" in
 --start | --stop | --is-serving | --renew | --keep-trust) sent='' ;;
---check | --resolve | --restore) [ ! -e backup.key ] || key=backup.key ;;
+--check | --resolve | --restore | --stage | --restage)
+    [ ! -e backup.key ] || key=backup.key
+    # The source may be a bucket, although the members write to a directory.
+    ! grep -qs '^[^#]' bucket.env || bucket=bucket.env
+    ;;
 esac
 
 # usage: send MARK [ARGUMENTS OF tar]. The host gets an empty file with the name MARK.
@@ -34,7 +38,7 @@ send() {
         mkdir "$home/files" && tar -x -m --no-same-owner -C "$home/files" && : >"$home/files/'$1'" &&
         $([ "$(id -u)" = 0 ] || echo sudo -n) sh "$home/files/install.sh"'
     shift
-    tar -c -h -f - ${key:+"$key"} ${sent:+"$sent"} -C "hosts/$name" . "$@" |
+    tar -c -h -f - ${key:+"$key"} ${bucket:+"$bucket"} ${sent:+"$sent"} -C "hosts/$name" . "$@" |
         ${QUORATE_SSH:-ssh -l root} "$address" "$there$arguments"
 }
 

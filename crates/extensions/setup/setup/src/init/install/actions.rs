@@ -12,14 +12,14 @@ use quorate_cli_common::output;
 use quorate_daemon::check_config::TARGET_FAILS;
 
 use super::{
-    CONFIGURATION, DEFAULT_DATA_DIRECTORY, DROP_IN_DIRECTORY, ETC, INSTALLED, PACKAGE, PROGRAM,
-    RESTART_DUE,
+    CONFIGURATION, DEFAULT_DATA_DIRECTORY, DROP_IN_DIRECTORY, ETC, HAS_SERVED, INSTALLED, PACKAGE,
+    PROGRAM, RESTART_DUE,
     bucket::BUCKET_FILE,
     commands::{command, id_of, require_success, run, status, succeeds},
     handshake,
     observation::{Observation, runs_systemd},
     plan::{Action, Readers},
-    restore, share,
+    restore, share, staging,
 };
 use crate::init::files;
 
@@ -85,6 +85,18 @@ pub(super) fn perform(action: &Action, seen: &Observation) -> Result<()> {
         Action::Resolve(arguments) => restore::resolve(arguments, seen)?,
         Action::Rehearse { arguments, data } => restore::rehearse(arguments, data, seen)?,
         Action::Restore { arguments, data } => restore::restore(arguments, data, seen)?,
+        Action::Stage { staging, data } => restore::stage(staging, data, seen)?,
+        Action::SetAside(data) => {
+            restore::create_data_directory(data)?;
+            staging::set_aside(data)?;
+        }
+        Action::MoveStagedIn(data) => {
+            // The restore may have run as root.
+            restore::give_to_member(data)?;
+            staging::move_in(data)?;
+        }
+        Action::SetHasServed(true) => write(Path::new(HAS_SERVED), "", 0o644, ROOT_GROUP)?,
+        Action::SetHasServed(false) => remove(Path::new(HAS_SERVED))?,
         Action::Note(text) => output::complain(text),
         Action::Fail(text) => bail!("{text}"),
     }

@@ -138,13 +138,29 @@ pub(super) fn check_program(seen: &Observation) -> Result<()> {
     Ok(())
 }
 
-/// Finds what would fail a restore, and returns the data directory. The host may get another name,
-/// since its data is replaced.
+/// Finds what would fail a restore on this host, and returns the data directory.
 pub(super) fn check_restore(seen: &Observation) -> Result<PathBuf> {
     ensure!(
         seen.delivered.contains_key("backup.key"),
         "a restore needs init's backup.key in this directory"
     );
+    check_replaceable(seen)
+}
+
+/// The host's own program must run the restored cluster, whose members join.
+pub(super) fn check_joining_program(seen: &Observation) -> Result<()> {
+    ensure!(
+        seen.program == Program::Current || seen.has_newer_package,
+        "/usr/bin/quorate is too old for this restore: put the package of init's release into \
+         init's directory as quorate.deb, or install it here. To stay with release 0.5.0, run init \
+         with --restore -- --feature-level 7"
+    );
+    Ok(())
+}
+
+/// Refuses a host whose data no restore may replace, and returns the data directory. The host may
+/// get another name.
+pub(super) fn check_replaceable(seen: &Observation) -> Result<PathBuf> {
     let data = PathBuf::from(seen.configuration()?.setting("data-dir")?.unwrap_or_default());
     ensure!(
         data.is_absolute()
@@ -156,7 +172,7 @@ pub(super) fn check_restore(seen: &Observation) -> Result<PathBuf> {
     check_program(seen)?;
     // The host's own program must restore, since it could not open the data of a newer one.
     ensure!(
-        seen.program == Program::Current
+        seen.program != Program::Older
             || seen.has_newer_package
             || !seen.delivered.contains_key(DESCRIPTION),
         "/usr/bin/quorate is too old to give a restored cluster the described users: put the \
@@ -165,6 +181,13 @@ pub(super) fn check_restore(seen: &Observation) -> Result<PathBuf> {
     if seen.is_member()? {
         check_cluster(seen)?;
         check_unedited(seen)?;
+    } else {
+        ensure!(
+            seen.unit == UnitState::Stopped,
+            "this host runs a server that has no initial-cluster-token, so it is not of this \
+             cluster: take the host out of cluster.yaml, or end that server here with `systemctl \
+             disable --now quorate`"
+        );
     }
     Ok(data)
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ffi::OsStr,
     fs::{self, File},
     io::{ErrorKind, Read},
     path::{Path, PathBuf},
@@ -11,11 +12,12 @@ use anyhow::{Context, Result, ensure};
 use quorate_daemon::flags::read_text;
 
 use super::{
-    CONFIGURATION, DEFAULT_DATA_DIRECTORY, DESCRIPTION, DROP_IN_DIRECTORY, ETC, HAS_SERVED,
-    INSTALLED, INTERFACE, PACKAGE, PROBE, PROGRAM, RESTART_DUE, USABLE,
+    CONFIGURATION, DEFAULT_DATA_DIRECTORY, DESCRIPTION, DROP_IN_DIRECTORY, ETC, FIRST_INTERFACE,
+    HAS_SERVED, INSTALLED, INTERFACE, PACKAGE, PROBE, PROGRAM, RESTART_DUE, USABLE,
     bucket::{self, BUCKET_FILE},
     commands::{command, printed, succeeds},
     request::Request,
+    staging,
 };
 use crate::init::cluster::Configuration;
 
@@ -64,6 +66,8 @@ pub(super) enum Program {
     Missing,
     /// A release without `install-host` and `backup restore --description`.
     Older,
+    /// A release without `backup restore --others-join`.
+    FirstInterface,
     Current,
 }
 
@@ -92,6 +96,8 @@ pub(super) struct Observation {
     /// A data directory that is not empty. It is observed only for a new member, so that a dead
     /// disk holds up no other request.
     pub(super) occupied_directory: Option<PathBuf>,
+    /// The mark of the data that is staged. It is observed only for a swap.
+    pub(super) staged_mark: Option<String>,
 }
 
 impl Observation {
@@ -114,24 +120,41 @@ impl Observation {
             program: program()?,
             has_newer_package: false,
             occupied_directory: None,
+            staged_mark: None,
         };
         let is_new_member = matches!(request, Request::Bootstrap | Request::Join { .. });
-        let is_restore =
-            matches!(request, Request::Resolve(_) | Request::Check(_) | Request::Restore(_));
+        let is_restore = matches!(
+            request,
+            Request::Resolve(_)
+                | Request::Check(_)
+                | Request::Restore(_)
+                | Request::Stage(_)
+                | Request::Swap { .. }
+                | Request::Vacate { .. }
+        );
         let is_upgrade = *request == Request::Update { may_restart: true };
         if (is_new_member || is_restore || is_upgrade) && exists(PACKAGE)? {
             seen.has_newer_package = is_package_newer()?;
         }
         if is_new_member {
-            // The unit's working directory is the root.
-            let data = seen.configuration()?.setting("data-dir")?.map(|it| Path::new("/").join(it));
-            for directory in [DEFAULT_DATA_DIRECTORY.into()].into_iter().chain(data) {
-                if holds_data(&directory)? {
+            let joins = *request != Request::Bootstrap;
+            for directory in [DEFAULT_DATA_DIRECTORY.into()].into_iter().chain(seen.data()?) {
+                if holds_data(&directory, joins)? {
                     seen.occupied_directory.get_or_insert(directory);
                 }
             }
         }
+        if matches!(request, Request::Swap { .. })
+            && let Some(data) = seen.data()?
+        {
+            seen.staged_mark = staging::staged_mark(&data)?;
+        }
         Ok(seen)
+    }
+
+    /// The delivered `data-dir`. The unit's working directory is the root.
+    fn data(&self) -> Result<Option<PathBuf>> {
+        Ok(self.configuration()?.setting("data-dir")?.map(|it| Path::new("/").join(it)))
     }
 
     /// Whether the files are those of a move from etcd, whose member uses etcd's certificates.
@@ -199,10 +222,14 @@ fn exists(path: &str) -> Result<bool> {
 }
 
 fn program() -> Result<Program> {
+    let has =
+        |version| printed(&[PROGRAM, "install-host", version, PROBE]).as_deref() == Some(USABLE);
     Ok(if !exists(PROGRAM)? {
         Program::Missing
-    } else if printed(&[PROGRAM, "install-host", INTERFACE, PROBE]).as_deref() == Some(USABLE) {
+    } else if has(INTERFACE) {
         Program::Current
+    } else if has(FIRST_INTERFACE) {
+        Program::FirstInterface
     } else {
         Program::Older
     })
@@ -218,13 +245,15 @@ fn is_package_newer() -> Result<bool> {
     }))
 }
 
-/// A new disk that is mounted there has `lost+found`.
-pub(super) fn holds_data(directory: &Path) -> Result<bool> {
+/// A new disk that is mounted there has `lost+found`. A host that `joins` may keep the files that a
+/// restore has set aside.
+pub(super) fn holds_data(directory: &Path, joins: bool) -> Result<bool> {
+    let is_spared = |name: &OsStr| name == "lost+found" || (joins && staging::is_set_aside(name));
     match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         entries => Ok(entries
             .with_context(|| format!("read {}", directory.display()))?
-            .any(|entry| !entry.is_ok_and(|it| it.file_name() == "lost+found"))),
+            .any(|entry| !entry.is_ok_and(|it| is_spared(&it.file_name())))),
     }
 }
 

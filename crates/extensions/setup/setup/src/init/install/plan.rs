@@ -8,16 +8,19 @@ use super::{
     CONFIGURATION, DESCRIPTION, ETC,
     bucket::BUCKET_FILE,
     guards::{
-        check_cluster, check_current, check_empty, check_host, check_program, check_restore,
-        check_unedited, differs, is_current,
+        check_cluster, check_current, check_empty, check_host, check_joining_program,
+        check_program, check_replaceable, check_restore, check_unedited, differs, is_current,
     },
     observation::{Observation, UnitState},
-    request::{MovePart, Request, RestoreArguments},
+    request::{MovePart, Request, RestoreArguments, Staging},
 };
 use crate::init::target::directory_of_drop_in;
 
 const NOT_SERVING: &str = "the member does not serve, so no other may restart: start it with \
                            --start, or run init again";
+
+pub(super) const NOT_STAGED: &str =
+    "these steps have no restored data here: repeat them from their beginning";
 
 /// The users that may read a file in `/etc/quorate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +82,17 @@ pub(super) enum Action {
         arguments: RestoreArguments,
         data: PathBuf,
     },
+    /// Restores into a folder of the data directory.
+    Stage {
+        staging: Staging,
+        data: PathBuf,
+    },
+    /// Moves the member's files in this data directory into a new `.before-restore-*`.
+    SetAside(PathBuf),
+    /// Moves the staged files to the top of this data directory.
+    MoveStagedIn(PathBuf),
+    /// Creates or removes the marker with which an empty directory bootstraps no cluster.
+    SetHasServed(bool),
     Note(&'static str),
     Fail(String),
 }
@@ -109,6 +123,9 @@ pub(super) fn plan(request: &Request, seen: &Observation) -> Result<Vec<Action>>
         }
         Request::Check(arguments) => plan.check(arguments.as_ref())?,
         Request::Restore(arguments) => plan.restore(arguments)?,
+        Request::Stage(staging) => plan.stage(staging)?,
+        Request::Swap { mark } => plan.swap(mark)?,
+        Request::Vacate { is_check } => plan.vacate(*is_check)?,
         Request::OnlyForMove { option, origin } => bail!("{option} is for a move from {origin}"),
         Request::Move(part) => plan.part_of_move(part)?,
     }
@@ -136,6 +153,7 @@ impl Planner<'_> {
             check_unedited(seen)?;
         }
         check_program(seen)?;
+        self.prepare();
         self.install(joins, members)
     }
 
@@ -151,15 +169,18 @@ impl Planner<'_> {
         Ok(self.seen.present_setting("initial-cluster-state")?.as_deref() == Some("existing"))
     }
 
-    /// Installs everything for a first start.
+    fn prepare(&mut self) {
+        self.package();
+        self.actions.push(Action::CreateUser);
+    }
+
+    /// Installs the files for a first start.
     fn install(&mut self, joins: bool, members: Option<&str>) -> Result<()> {
         let mut configuration = self.seen.configuration()?;
         configuration.set("initial-cluster-state", if joins { "existing" } else { "new" })?;
         if let Some(members) = members {
             configuration.set("initial-cluster", members)?;
         }
-        self.package();
-        self.actions.push(Action::CreateUser);
         self.settings(configuration.content)?;
         if self.seen.delivered.contains_key("signing.key") {
             self.put("signing.key", Readers::Member)?;
@@ -185,15 +206,25 @@ impl Planner<'_> {
     }
 
     fn stop(&mut self) -> Result<()> {
-        if self.seen.is_member()? {
-            check_cluster(self.seen)?;
-            // An older copy must not start the member again beside its successor.
-            if is_current(self.seen) {
-                self.remember("changes");
-            }
+        // A retired host may have been wiped, and run another server by now.
+        if !self.seen.is_member()? {
+            self.actions.extend((self.seen.unit != UnitState::Stopped).then_some(Action::Note(
+                "this host's server has no initial-cluster-token, so it is not of this cluster, and \
+                 is left as it is",
+            )));
+            return Ok(());
         }
-        self.actions.extend(self.seen.has_unit.then_some(Action::Disable));
+        check_cluster(self.seen)?;
+        // An older copy must not start the member again beside its successor.
+        if is_current(self.seen) {
+            self.remember("changes");
+        }
+        self.disable();
         Ok(())
+    }
+
+    fn disable(&mut self) {
+        self.actions.extend(self.seen.has_unit.then_some(Action::Disable));
     }
 
     fn update(&mut self, may_restart: bool) -> Result<()> {
@@ -278,23 +309,64 @@ impl Planner<'_> {
     fn check(&mut self, arguments: Option<&RestoreArguments>) -> Result<()> {
         let data = check_restore(self.seen)?;
         let Some(arguments) = arguments else { return Ok(()) };
+        self.prepare_reader()?;
+        self.actions.push(Action::Rehearse { arguments: arguments.clone(), data });
+        Ok(())
+    }
+
+    /// Lets a host read the backups before it is a member.
+    fn prepare_reader(&mut self) -> Result<()> {
         self.seen.bucket_variables()?;
         self.package();
         if !self.seen.is_member()? {
-            // The rehearsal must read the share as the restore will.
             self.actions.push(Action::CreateUser);
             self.actions.extend(self.share_directory()?.map(Action::AdoptShareOwner));
         }
-        self.actions.push(Action::Rehearse { arguments: arguments.clone(), data });
         Ok(())
     }
 
     fn restore(&mut self, arguments: &RestoreArguments) -> Result<()> {
         let data = check_restore(self.seen)?;
-        ensure!(self.seen.unit == UnitState::Stopped, "the member runs: stop all members first");
-        self.install(false, None)?;
+        self.install_for_restore(false)?;
         self.actions.push(Action::Restore { arguments: arguments.clone(), data });
         Ok(())
+    }
+
+    fn stage(&mut self, staging: &Staging) -> Result<()> {
+        let data = check_restore(self.seen)?;
+        check_joining_program(self.seen)?;
+        self.prepare_reader()?;
+        self.actions.push(Action::Stage { staging: staging.clone(), data });
+        Ok(())
+    }
+
+    fn swap(&mut self, mark: &str) -> Result<()> {
+        let data = check_replaceable(self.seen)?;
+        ensure!(self.seen.staged_mark.as_deref() == Some(mark), NOT_STAGED);
+        self.install_for_restore(false)?;
+        self.actions.extend([Action::SetAside(data.clone()), Action::MoveStagedIn(data)]);
+        Ok(())
+    }
+
+    fn vacate(&mut self, is_check: bool) -> Result<()> {
+        let data = check_replaceable(self.seen)?;
+        check_joining_program(self.seen)?;
+        if !is_check {
+            self.install_for_restore(true)?;
+            // Like any member that has yet to join, it then keeps its state through an update.
+            self.actions.extend([Action::SetHasServed(false), Action::SetAside(data)]);
+        }
+        Ok(())
+    }
+
+    /// Installs a stopped host's files. After a crash at any point, neither a boot nor a start
+    /// bootstraps an empty cluster there.
+    fn install_for_restore(&mut self, joins: bool) -> Result<()> {
+        ensure!(self.seen.unit == UnitState::Stopped, "the member runs: stop all members first");
+        self.disable();
+        self.prepare();
+        self.actions.extend((!joins).then_some(Action::SetHasServed(true)));
+        self.install(joins, None)
     }
 
     /// The move's script has made the checks of a new member.

@@ -1,13 +1,24 @@
 //! The options of `install.sh`.
 
 pub(super) const USAGE: &str = "usage: install.sh [--join [MEMBERS] | --start [--no-block] | --stop | --update [--no-restart] | --renew | --keep-trust |
-    --is-serving | --resolve SOURCE [FLAGS] | --check [SOURCE [FLAGS]] | --restore SOURCE [FLAGS] | --finish | --to-kubeadm]";
+    --is-serving | --resolve SOURCE [FLAGS] | --check [SOURCE [FLAGS]] | --restore SOURCE [FLAGS] |
+    --stage MARK SOURCE [FLAGS] | --restage MARK SOURCE [FLAGS] | --swap MARK | --vacate [--check] | --finish | --to-kubeadm]";
 
 /// The arguments of `quorate backup restore` that choose the backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RestoreArguments {
     pub(super) source: String,
     pub(super) flags: Vec<String>,
+}
+
+/// A restore beside the host's data, for a cluster that the other hosts join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Staging {
+    /// The word by which the same steps recognize their restored data.
+    pub(super) mark: String,
+    pub(super) arguments: RestoreArguments,
+    /// Data with this mark is kept, unless the source has gained a change since.
+    pub(super) keeps_current: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +41,15 @@ pub(super) enum Request {
     Resolve(RestoreArguments),
     Check(Option<RestoreArguments>),
     Restore(RestoreArguments),
+    Stage(Staging),
+    /// Puts the staged data in the place of the host's.
+    Swap {
+        mark: String,
+    },
+    /// Sets the host's data aside, so that its member joins the restored cluster.
+    Vacate {
+        is_check: bool,
+    },
     /// An option that only the script of a move from etcd has, and the kind of that move.
     OnlyForMove {
         option: &'static str,
@@ -71,6 +91,16 @@ impl Request {
             ["--check"] => Self::Check(None),
             ["--check", source, ref flags @ ..] => Self::Check(Some(arguments(source, flags))),
             ["--restore", source, ref flags @ ..] => Self::Restore(arguments(source, flags)),
+            [option @ ("--stage" | "--restage"), mark, source, ref flags @ ..] => {
+                Self::Stage(Staging {
+                    mark: mark.to_owned(),
+                    arguments: arguments(source, flags),
+                    keeps_current: option == "--restage",
+                })
+            }
+            ["--swap", mark] => Self::Swap { mark: mark.to_owned() },
+            ["--vacate"] => Self::Vacate { is_check: false },
+            ["--vacate", "--check"] => Self::Vacate { is_check: true },
             ["--finish"] => Self::OnlyForMove { option: "--finish", origin: "etcd" },
             ["--to-kubeadm"] => {
                 Self::OnlyForMove { option: "--to-kubeadm", origin: "kubeadm's static pods" }

@@ -1,12 +1,11 @@
-//! Runs `quorate backup restore` on a host: as a dry run, into scratch space, or in place of the
-//! host's data, which is set aside and never deleted.
+//! Runs `quorate backup restore` on a host: as a dry run, into scratch space, beside the host's
+//! data, or in place of that data, which is set aside and never deleted.
 
 use std::{
-    fs::{self, File, Permissions},
-    io::{BufRead, BufReader, Read, Seek},
-    os::unix::{fs::PermissionsExt, process::CommandExt},
+    fs,
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -19,18 +18,15 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tempfile::TempDir;
 
 use super::{
-    CONFIGURATION, DESCRIPTION, ETC, HAS_SERVED, PROGRAM,
-    commands::{Reported, command, id_of, printed, require_success, run, status, succeeds},
+    CONFIGURATION, DESCRIPTION, PROGRAM,
+    commands::{Reported, command, id_of, require_success, run, status, succeeds},
     guards::with_data_directory,
     observation::Observation,
-    request::RestoreArguments,
+    request::{RestoreArguments, Staging},
     share::Share,
+    staging::{self, content, move_content, new_aside, private_directory, run_quietly},
 };
 use crate::init::{files, target::directory_of_drop_in};
-
-const ASIDE_PREFIX: &str = ".before-restore-";
-/// The bytes at the start of a file that show whether it is encrypted.
-const HEAD_BYTES: u64 = 64;
 
 /// The user that reads the backups.
 #[derive(Clone, Copy, Debug)]
@@ -101,9 +97,7 @@ impl<'a> Invocation<'a> {
         let RestoreArguments { source, flags } = self.arguments;
         let mut restore = self.command()?;
         restore.args(["backup", "restore", source]).args(flags);
-        if needs_key(&Path::new("/").join(source)) {
-            restore.arg("--decrypt-with").arg(write("backup.key", self.seen.file("backup.key")?)?);
-        }
+        restore.arg("--decrypt-with").arg(write("backup.key", self.seen.file("backup.key")?)?);
         if let Some(description) = self.seen.delivered.get(DESCRIPTION) {
             restore.arg("--description").arg(write(DESCRIPTION, description)?);
         }
@@ -120,25 +114,6 @@ impl<'a> Invocation<'a> {
         ensure!(!self.is_interrupted.load(Ordering::Relaxed), "a signal has stopped the restore");
         Ok(restore)
     }
-}
-
-/// Whether a restore from this source takes the backups' key.
-pub(in crate::init) fn needs_key(source: &Path) -> bool {
-    takes_key(head_of(source).as_deref())
-}
-
-/// The first bytes of a source that is a readable file.
-fn head_of(source: &Path) -> Option<Vec<u8>> {
-    let mut head = Vec::new();
-    let file = source.is_file().then(|| File::open(source).ok())??;
-    file.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
-    Some(head)
-}
-
-/// Whether a source with this head needs the key. A plain file, such as a snapshot, takes none.
-pub(super) fn takes_key(head: Option<&[u8]>) -> bool {
-    let has = |head: &[u8], mark: &[u8]| head.windows(mark.len()).any(|it| it == mark);
-    head.is_none_or(|head| head.starts_with(b"age-encryption.org/") || has(head, b"BEGIN AGE"))
 }
 
 /// Prints what a restore would choose. It installs nothing, so it runs this very program, and on a
@@ -166,32 +141,27 @@ pub(super) fn rehearse(
     let invocation = Invocation::new(arguments, seen, PROGRAM.into(), User::Member)?;
     create_data_directory(data)?;
     let scratch = new_aside(data)?;
-    let mut said = tempfile::tempfile_in(invocation.private.path()).context("write to /run")?;
-    let mut restore = invocation.restore_command(scratch.path())?;
-    if status(restore.stdout(said.try_clone()?).stderr(said.try_clone()?))?.success() {
-        return Ok(());
-    }
-    said.rewind()?;
-    // The lines of the log are JSON.
-    let lines = BufReader::new(said).lines().map_while(Result::ok);
-    lines.filter(|it| !it.starts_with('{')).for_each(output::complain);
-    bail!("the rehearsal has failed, and no member was stopped")
+    let restored = run_quietly(invocation.restore_command(scratch.path())?.stdout(Stdio::null()))?;
+    ensure!(restored, "the rehearsal has failed, and no member was stopped");
+    Ok(())
+}
+
+/// Restores beside the host's data, while its member may serve.
+pub(super) fn stage(staging: &Staging, data: &Path, seen: &Observation) -> Result<()> {
+    let invocation = Invocation::new(&staging.arguments, seen, PROGRAM.into(), User::Member)?;
+    create_data_directory(data)?;
+    staging::stage(staging, data, &|| invocation.command(), &|it| invocation.restore_command(it))
 }
 
 pub(super) fn restore(arguments: &RestoreArguments, data: &Path, seen: &Observation) -> Result<()> {
     let invocation = Invocation::new(arguments, seen, PROGRAM.into(), User::Member)?;
-    // From here on, an empty directory bootstraps no cluster.
-    files::put(Path::new(HAS_SERVED), b"", 0o644)?;
-    files::sync(Path::new(ETC))?;
     create_data_directory(data)?;
-    let shown = data.to_string_lossy();
     replace_data(data, || {
         let restored = invocation.restore_command(data).and_then(|mut it| status(&mut it));
         // The former data needs its owner back too.
-        run(&["chown", "-R", "-h", "quorate:quorate", &shown])?;
+        give_to_member(data)?;
         require_success(restored?)
-    })?;
-    run(&["sync", "-f", &shown])
+    })
 }
 
 /// Sets the content of `data` aside, and has `fill` write the new one. If that fails, it deletes
@@ -225,38 +195,11 @@ first .before-restore-* of this restore into it. Then run init without --restore
     )
 }
 
-/// The entries of a data directory that belong to the member.
-fn content(directory: &Path) -> Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for entry in fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))? {
-        let name = entry?.file_name();
-        if name != "lost+found" && !name.to_string_lossy().starts_with(ASIDE_PREFIX) {
-            paths.push(directory.join(name));
-        }
-    }
-    Ok(paths)
+pub(super) fn give_to_member(data: &Path) -> Result<()> {
+    run(&["chown", "-R", "-h", "quorate:quorate", &data.to_string_lossy()])?;
+    run(&["sync", "-f", &data.to_string_lossy()])
 }
 
-fn move_content(from: &Path, to: &Path) -> Result<()> {
-    for path in content(from)? {
-        let moved = fs::rename(&path, to.join(path.strip_prefix(from)?));
-        moved.with_context(|| format!("move {}", path.display()))?;
-    }
-    files::sync(to)?;
-    files::sync(from)
-}
-
-fn create_data_directory(data: &Path) -> Result<()> {
+pub(super) fn create_data_directory(data: &Path) -> Result<()> {
     run(&["install", "-d", "-m", "700", "-o", "quorate", "-g", "quorate", &data.to_string_lossy()])
-}
-
-fn new_aside(data: &Path) -> Result<TempDir> {
-    let now = printed(&["date", "-u", "+%Y%m%dT%H%M%SZ"]).context("run date")?;
-    private_directory(&format!("{ASIDE_PREFIX}{now}-"), data)
-}
-
-fn private_directory(prefix: &str, parent: &Path) -> Result<TempDir> {
-    let private = Permissions::from_mode(0o700);
-    let made = tempfile::Builder::new().prefix(prefix).permissions(private).tempdir_in(parent);
-    made.with_context(|| format!("create a directory in {}", parent.display()))
 }

@@ -1,4 +1,4 @@
-use std::{fs, path::Path, time::Instant};
+use std::{cell::Cell, fs, path::Path, process::Command, time::Instant};
 
 use anyhow::{Result, bail};
 use rustls::pki_types::CertificateDer;
@@ -10,8 +10,9 @@ use super::{
     },
     plan::{Action, Readers, plan},
     request::Request,
-    restore::{replace_data, takes_key},
+    restore::replace_data,
     share::Share,
+    staging,
 };
 
 const YAML: &str = "name: \"a\"\ndata-dir: \"/var/lib/quorate\"\n\
@@ -21,11 +22,15 @@ const YAML: &str = "name: \"a\"\ndata-dir: \"/var/lib/quorate\"\n\
 const OLD_CA: &str = "-----BEGIN CERTIFICATE-----\nold\n-----END CERTIFICATE-----\n";
 const NEW_CA: &str = "-----BEGIN CERTIFICATE-----\nnew\n-----END CERTIFICATE-----\n";
 const DROP_IN: &str = "# Backups: /mnt/share/prod\n[Service]\n";
-const RESTORES: [&str; 4] = ["--resolve /b", "--check", "--check /b", "--restore /b"];
+const RESTORES: [&str; 5] =
+    ["--resolve /b", "--check", "--check /b", "--restore /b", "--stage M /b"];
+/// The steps that replace a host's data without a key.
+const REPLACEMENTS: [&str; 3] = ["--swap M", "--vacate --check", "--vacate"];
 
 /// A host with the package and nothing else.
 fn new_host() -> Observation {
     let mut seen = Observation { program: Program::Current, ..Observation::default() };
+    seen.staged_mark = Some("M".to_owned());
     let files = [
         ("quorate.yaml", YAML),
         ("backups.conf", DROP_IN),
@@ -153,12 +158,14 @@ fn host_with_data_or_a_past_bootstraps_no_cluster() {
     actions("--join", &wiped);
 
     let disk = tempfile::tempdir().unwrap();
-    assert!(!holds_data(&disk.path().join("missing")).unwrap());
+    assert!(!holds_data(&disk.path().join("missing"), false).unwrap());
     fs::create_dir(disk.path().join("lost+found")).unwrap();
-    assert!(!holds_data(disk.path()).unwrap());
+    assert!(!holds_data(disk.path(), false).unwrap());
+    fs::create_dir(disk.path().join(".before-restore-1")).unwrap();
+    assert_eq!([false, true].map(|joins| holds_data(disk.path(), joins).unwrap()), [true, false]);
     fs::write(disk.path().join(".hidden"), "").unwrap();
-    assert!(holds_data(disk.path()).unwrap());
-    assert!(holds_data(&disk.path().join(".hidden")).is_err());
+    assert!(holds_data(disk.path(), true).unwrap());
+    assert!(holds_data(&disk.path().join(".hidden"), true).is_err());
 }
 
 #[test]
@@ -194,7 +201,7 @@ fn files_of_another_host_or_cluster_are_refused() {
     actions("--restore /b", &seen);
     deliver(&mut seen, "quorate.yaml", &YAML.replace("token: one", "token: two"));
     assert_refused(
-        &[&own[..], &RESTORES, &["--stop"]].concat(),
+        &[&own[..], &RESTORES, &REPLACEMENTS, &["--stop"]].concat(),
         &seen,
         "another initial-cluster-token",
     );
@@ -223,7 +230,11 @@ fn older_copy_of_the_directory_may_only_stop_the_member() {
     }
     deliver(&mut seen, "changes", "first\nsecond-of-a-fork\n");
     let lines = ["", "--join", "--start", "--update", "--renew", "--keep-trust"];
-    assert_refused(&[&lines[..], &RESTORES].concat(), &seen, "another copy of init's directory");
+    assert_refused(
+        &[&lines[..], &RESTORES, &REPLACEMENTS].concat(),
+        &seen,
+        "another copy of init's directory",
+    );
     assert_eq!(actions("--stop", &seen), [Action::Disable]);
     assert_eq!(actions("--stop", &new_host()), []);
 }
@@ -345,7 +356,9 @@ fn wait_for_a_new_certificate_fails_at_its_deadline() {
 fn restore_needs_a_stopped_member_and_a_rehearsal_does_not() {
     for state in [Some("active"), Some("activating"), Some("deactivating"), None] {
         let seen = Observation { unit: unit_state(state, true), ..serving_host() };
-        assert_refused(&["--restore /b"], &seen, "the member runs");
+        assert_refused(&["--restore /b", "--swap M", "--vacate"], &seen, "the member runs");
+        assert!(matches!(*actions("--stage M /b", &seen), [Action::Stage { .. }]));
+        assert_eq!(actions("--vacate --check", &seen), []);
         assert!(matches!(*actions("--check /b", &seen), [Action::Rehearse { .. }]));
     }
     let stopped = Observation { unit: unit_state(Some("failed"), true), ..serving_host() };
@@ -393,11 +406,89 @@ fn older_program_restores_no_described_cluster() {
 }
 
 #[test]
-fn only_a_plain_file_is_restored_without_the_key() {
-    assert!(takes_key(None));
-    assert!(takes_key(Some(b"age-encryption.org/v1\n")));
-    assert!(takes_key(Some(b"\n-----BEGIN AGE ENCRYPTED FILE-----")));
-    assert!(!takes_key(Some(b"\0\0\0\0")));
+fn program_of_the_first_interface_restores_only_each_host() {
+    let mut seen = Observation { program: Program::FirstInterface, ..installed_host() };
+    deliver(&mut seen, "description.yaml", "serial: 1\n");
+    actions("--restore /b", &seen);
+    assert_refused(&["--stage M /b", "--vacate --check", "--vacate"], &seen, "--feature-level 7");
+    seen.has_newer_package = true;
+    assert_eq!(actions("--stage M /b", &seen)[0], Action::InstallPackage);
+    assert!(actions("--vacate", &seen).contains(&Action::InstallPackage));
+}
+
+#[test]
+fn server_without_a_token_is_neither_stopped_nor_replaced() {
+    let mut seen = Observation { unit: UnitState::Serving, has_unit: true, ..new_host() };
+    assert!(matches!(*actions("--stop", &seen), [Action::Note(_)]));
+    assert_refused(&[&RESTORES[..], &REPLACEMENTS].concat(), &seen, "not of this cluster");
+    // Its unit may still be enabled.
+    seen.unit = UnitState::Stopped;
+    for line in ["--restore /b", "--swap M", "--vacate"] {
+        assert_eq!(actions(line, &seen)[0], Action::Disable, "{line}");
+    }
+}
+
+#[test]
+fn swap_takes_only_the_data_of_its_own_steps() {
+    assert_refused(&["--swap other"], &installed_host(), "no restored data");
+    let seen = Observation { staged_mark: None, ..installed_host() };
+    assert_refused(&["--swap M"], &seen, "no restored data");
+}
+
+#[test]
+fn staged_data_is_kept_until_the_source_changes_and_then_swapped_in() {
+    let disk = tempfile::tempdir().unwrap();
+    let data = disk.path();
+    fs::write(data.join("member"), "old").unwrap();
+    let restores = Cell::new(0);
+    // The restore writes its own number, and then runs `end`.
+    let stage = |line: &str, listing: &str, end: &str| {
+        let Some(Request::Stage(request)) = parse(line) else { unreachable!() };
+        let shell = |script: String| {
+            let mut command = Command::new("sh");
+            command.arg("-c").arg(script);
+            command
+        };
+        staging::stage(&request, data, &|| Ok(shell(listing.to_owned())), &|staged| {
+            restores.set(restores.get() + 1);
+            let mut command = shell(format!("printf {} >member; {end}", restores.get()));
+            command.current_dir(staged);
+            Ok(command)
+        })
+    };
+    for (line, listing, count) in [
+        ("--stage M /b", "echo 1", 1),
+        ("--restage M /b", "echo 1", 1),
+        ("--restage M /b", "echo 2", 2),
+        ("--restage N /b", "echo 2", 3),
+        ("--stage N /b", "echo 2", 4),
+    ] {
+        stage(line, listing, "true").unwrap();
+        assert_eq!(restores.get(), count, "{line}");
+    }
+    stage("--stage O /b", "echo 2; false", "true").unwrap_err();
+    assert_eq!(staging::staged_mark(data).unwrap().unwrap(), "N");
+    stage("--restage N /b", "echo 3", "false").unwrap_err();
+    assert_eq!(tree(data), ["member=old"]);
+    stage("--stage M /b", "echo 3", "true").unwrap();
+    staging::set_aside(data).unwrap();
+    staging::set_aside(data).unwrap();
+    staging::move_in(data).unwrap();
+    assert_eq!(tree(data), ["aside*/member=old", "member=6"]);
+    assert_eq!(fs::read_dir(data).unwrap().count(), 2);
+}
+
+#[test]
+fn only_a_history_with_regions_changes_by_time_alone() {
+    let changes = |has_regions: bool, last_change: u8, time: u8| {
+        let history = serde_json::json!({"hasRegions": has_regions, "lastChange": last_change,
+            "moments": time, "keys": time, "lineage": time});
+        let listing = serde_json::json!({"histories": [history]}).to_string();
+        staging::changes_of(listing.as_bytes()).unwrap()
+    };
+    assert_eq!(changes(false, 1, 1), changes(false, 1, 2));
+    assert_ne!(changes(false, 1, 1), changes(false, 2, 1));
+    assert_ne!(changes(true, 1, 1), changes(true, 1, 2));
 }
 
 /// The files below a directory, with `*` for the time and the random part of a name.

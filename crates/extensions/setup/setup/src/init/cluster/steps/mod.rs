@@ -204,6 +204,12 @@ impl<'a> Writer<'a> {
                 "Restart the members whose quorate.yaml or backup.pub has changed, one at a time.",
             );
         }
+        if is_restore && has("bucket.env") {
+            self.warn(&format!(
+                "Before the steps, put the bucket's keys into {at}/bucket.env, unless the hosts have \
+                 an identity."
+            ));
+        }
         if has("clients") {
             self.warn(&format!("After the steps, give each user its {at}/clients/NAME."));
         }
@@ -249,11 +255,8 @@ impl<'a> Writer<'a> {
     }
 
     fn start_all(&mut self) {
-        let situation = self.situation;
-        let is_stopped = |host: &&Host| {
-            matches!(situation.act, Act::Restore { .. }) || !situation.seen.serves(host)
-        };
-        self.hosts().iter().filter(is_stopped).for_each(|host| self.start(host, false));
+        let seen = self.situation.seen;
+        self.hosts().iter().filter(|it| !seen.serves(it)).for_each(|host| self.start(host, false));
         self.ctl("retry ", "endpoint health");
     }
 

@@ -1,15 +1,18 @@
-//! The steps of a restore or a drill: rehearse, stop all members, restore each, and start them.
-
-use std::path::Path;
+//! The steps of a restore or a drill.
+//!
+//! The first host restores beside its data, while the old cluster may serve. Only then do the steps
+//! stop all members, set the other hosts' data aside, swap the first host's, and start all. The swap
+//! comes last, so the new cluster exists only when no described host can serve the old one.
+//!
+//! In BFT mode, and for an earlier feature level, every host rehearses and then restores by itself.
 
 use quorate_cli_common::output::listed;
-use quorate_description::Refusal;
 
 use super::{Situation, Writer, at_address};
 use crate::init::{
-    cluster::{BOOTSTRAPPED, DECLARATION, Mode, REHEARSAL, RESTORE},
+    cluster::{BOOTSTRAPPED, DECLARATION, Mode, RESTORE},
     hosts::Host,
-    install::needs_key,
+    install::{IN_PLACE, INTERFACE},
     texts::shell,
 };
 
@@ -19,36 +22,26 @@ const CHECK_REPOSITORY: &str = "--check-repository";
 const EARLIER_FLAGS: [&str; 3] = ["--to-time", "--to-revision", "--copy"];
 /// The other flags with a value that `backup restore --dry-run` resolves.
 const RESOLVED_FLAGS: [&str; 3] = ["--history", "--until-index", "--bump-revision"];
-/// The start of the error for a backup that no key in `backup.key` decrypts.
-const WRONG_KEY: &str = "wrong key:";
-const LACKS_KEY: &str = "Error: backup.key does not decrypt the newest backup, so this directory is an \
-    older copy, and may let in retired users and replaced keys. Use the newer one. If it is lost, \
-    review users, hosts and mode, raise backup-key, give the next number in authorities, and delete \
-    this check from the steps";
-const OUTDATED_KEY: &str = "backup.key does not decrypt this backup, so this directory may be an \
-    older copy. Use the newer one. If it is lost, give a --to-time before the key was replaced";
-const UNREADABLE: &str = "warning: the newest backup cannot be restored, so nothing shows that this directory is current";
+/// It follows the mark once all hosts are ready to start.
+const RESTORED: &str = "restored";
 
-/// The operator's flags of `backup restore`, as words of the shell.
+/// The arguments of `backup restore`, as words of the shell.
 #[derive(Default)]
 struct Goal {
-    /// Those that the resolved restore point replaces.
+    source: String,
+    /// The flags that a resolved restore point replaces.
     point: Vec<String>,
     others: Vec<String>,
     is_earlier: bool,
-    names_history: bool,
-    /// For members in place, the flag that names the key. A host adds its own.
-    key: Option<String>,
 }
 
 impl Goal {
-    fn parse(words: &[String]) -> Self {
-        let mut goal = Self::default();
+    fn parse(source: &str, words: &[String]) -> Self {
+        let mut goal = Self { source: shell(source), ..Self::default() };
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let flag = word.split_once('=').map_or(word.as_str(), |it| it.0);
             goal.is_earlier |= EARLIER_FLAGS.contains(&flag);
-            goal.names_history |= flag == "--history";
             let has_value = EARLIER_FLAGS.contains(&flag) || RESOLVED_FLAGS.contains(&flag);
             let list = if has_value || flag == LATEST { &mut goal.point } else { &mut goal.others };
             list.push(shell(word));
@@ -56,16 +49,19 @@ impl Goal {
                 list.extend(words.next().map(|it| shell(it)));
             }
         }
+        if !goal.is_earlier && !goal.point.iter().any(|it| it == LATEST) {
+            goal.point.insert(0, LATEST.to_owned());
+        }
         goal
     }
 
-    /// The arguments of `backup restore`, with `point` as the restore point.
-    fn arguments(&self, source: &str, point: &[&str]) -> String {
-        let key = self.key.iter().filter(|_| needs_key(Path::new(source)));
-        let source = shell(source);
-        let others = self.others.iter().chain(key).map(String::as_str);
-        let words = [source.as_str()].into_iter().chain(point.iter().copied()).chain(others);
-        words.filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ")
+    fn wanted(&self) -> String {
+        self.with_point(&self.point.join(" "))
+    }
+
+    fn with_point(&self, point: &str) -> String {
+        let others = self.others.iter().map(String::as_str);
+        [self.source.as_str(), point].into_iter().chain(others).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -73,61 +69,143 @@ impl Writer<'_> {
     pub(super) fn restore(&mut self, named_source: &str, words: &[String], mark: &str) {
         let Situation { next, act, is_drill, .. } = *self.situation;
         let at = self.at.clone();
-        let own = next.wanted.backup_to.as_str();
-        let source = if named_source.is_empty() { own } else { named_source };
-        let mut goal = Goal::parse(words);
-        goal.key = next.is_in_place.then(|| format!("--decrypt-with {at}/backup.key"));
-        if !goal.is_earlier && !goal.point.iter().any(|it| it == LATEST) {
-            goal.point.insert(0, LATEST.to_owned());
+        let source = if named_source.is_empty() { &next.wanted.backup_to } else { named_source };
+        let mut goal = Goal::parse(source, words);
+        // An earlier restore point may be from before the repository was moved.
+        if act.restores_own_backups() && !goal.is_earlier {
+            goal.others.push(CHECK_REPOSITORY.to_owned());
         }
         goal.others.extend(is_drill.then(|| "--drill".to_owned()));
-        // An earlier restore point may be from before the repository was moved.
-        let check_newest = if act.restores_own_backups() { CHECK_REPOSITORY } else { "" };
-        let check = if goal.is_earlier { "" } else { check_newest };
-        let wanted = goal.point.join(" ");
-        let resolved = goal.arguments(source, &["$point", check]);
+        let Some((first, others)) = self.hosts().split_first() else { return };
 
         self.warn_of_losses();
         self.heading("A second restore would lose the writes since the first.");
+        if !next.is_in_place {
+            self.lines.push(format!("if grep -qsx '{mark} {RESTORED}' {at}/{RESTORE}; then"));
+            let start = self.lines.len();
+            self.start_restored();
+            self.lines.push("exit".to_owned());
+            self.lines.iter_mut().skip(start).for_each(|line| line.insert_str(0, "  "));
+            self.lines.push("fi".to_owned());
+        }
         self.lines.push(format!(
-            "grep -qs {mark} {at}/{RESTORE} || \
+            "grep -qsx {mark} {at}/{RESTORE} || \
              {{ echo 'these steps were taken, or init has run since: run init again, and without --restore if the members were restored' >&2; exit 1; }}"
         ));
-        let Some((first, others)) = self.hosts().split_first() else { return };
-        self.prepare_rehearsals();
+        if is_drill && !next.is_in_place {
+            self.lines.push(format!("[ ! -e {at}/../quorate.deb ] || ln -sf ../quorate.deb {at}/"));
+        }
+        if act.restores_once(self.mode()) {
+            self.restore_once(first, others, &goal, mark);
+        } else {
+            self.restore_each(first, &goal);
+        }
+        self.heading("Start the members, and wait until all serve clients.");
+        // Members in place start in the background, where no failure ends the steps.
+        let state =
+            if next.is_in_place { ":".to_owned() } else { format!("echo '{mark} {RESTORED}'") };
+        self.lines.push(format!("touch {at}/{BOOTSTRAPPED}; {state} >{at}/{RESTORE}"));
+        self.start_restored();
+        if is_drill {
+            self.warn(&format!(
+                "After the steps, check the data with {at}/ctl.env. Then stop the drill's members \
+                 and wipe their hosts, which hold production's data."
+            ));
+        }
+    }
+
+    fn restore_once(&mut self, first: &Host, others: &[Host], goal: &Goal, mark: &str) {
+        let name = &first.name;
+        let wanted = goal.wanted();
+        self.heading(&format!(
+            "Restore {name} beside its data, and show the restore point. Nothing stops before that."
+        ));
+        for host in others {
+            self.on(host, "--vacate --check");
+        }
+        self.step(first, &format!("--stage {mark} {wanted}"));
+        self.compare_with_serving();
+        self.stop_all();
+        if !goal.is_earlier {
+            self.heading("Restore again if the members have archived more since.");
+            self.step(first, &format!("--restage {mark} {wanted}"));
+        }
+        self.heading("Move each member's data into .before-restore-*, in its data directory.");
+        for host in others {
+            self.step(host, "--vacate");
+        }
+        self.step(first, &format!("--swap {mark}"));
+    }
+
+    /// Runs an option of `install.sh` on a host, or its equivalent for a member in place.
+    fn step(&mut self, host: &Host, arguments: &str) {
+        self.on(host, arguments);
+        if self.situation.next.is_in_place {
+            let at = &self.at;
+            let name = &host.name;
+            self.lines.push(format!(
+                "quorate install-host {INTERFACE} {IN_PLACE} {at} {name} {arguments}"
+            ));
+        }
+    }
+
+    /// Shows what a serving cluster would lose, and lets an operator at a terminal decide.
+    fn compare_with_serving(&mut self) {
+        if !self.situation.seen.has_answer() {
+            return;
+        }
+        self.lines.push(
+            "quorate ctl get none --consistency s -w fields 2>/dev/null | \
+             sed -n 's/^\"Revision\" : /The cluster that serves now is at revision /p'"
+                .to_owned(),
+        );
+        if !self.situation.next.is_in_place {
+            self.lines.push(
+                "[ ! -t 0 ] || { printf 'Stop it, and replace its data? Type yes: ' >&2; \
+                 read -r answer; [ \"$answer\" = yes ]; }"
+                    .to_owned(),
+            );
+        }
+    }
+
+    fn restore_each(&mut self, first: &Host, goal: &Goal) {
+        let resolved = goal.with_point("$point");
         self.heading(
             "Rehearse on each host, and show the restore point. Nothing stops before that.",
         );
-        // The newest backup comes first, so that a refusal shows the last description.
-        if goal.is_earlier || goal.names_history || source != own {
-            self.check_newest(first, &goal.arguments(own, &[LATEST, check_newest]));
-        }
-        if goal.is_earlier && source != own {
-            self.check_newest(first, &goal.arguments(source, &[LATEST]));
-        }
-        self.rehearse_first(first, &goal.arguments(source, &[&wanted, check]));
-        let resolution = self.resolution(first, &goal.arguments(source, &[&wanted]));
-        self.lines.push(resolution.clone());
-        if next.is_in_place {
+        if self.situation.next.is_in_place {
+            let dry_run = self.restore_here(first, &format!("{} --dry-run", goal.wanted()));
+            self.lines.push(format!("point=$({dry_run})"));
             self.heading("Here, stop the members and move each hosts/NAME/data aside by hand.");
             for host in self.hosts() {
-                self.lines.push(self.restore_here(&self.configuration(host), &resolved));
+                self.lines.push(self.restore_here(host, &resolved));
             }
-        } else {
-            for host in others {
-                self.lines.push(self.rehearsal(host, &resolved));
-            }
-            self.stop_all();
-            if !goal.is_earlier {
-                self.heading("The newest restore point is fixed only now that no member writes.");
-                self.lines.push(resolution);
-            }
-            self.heading(
-                "Restore each. Former data moves into .before-restore-*, in its data directory.",
-            );
-            self.on_all(&format!("--restore {resolved}"));
+            return;
         }
-        self.start_restored();
+        let resolution =
+            format!("point=$({}/on {} --resolve {})", self.at, first.name, goal.wanted());
+        self.lines.push(resolution.clone());
+        self.on_all(&format!("--check {resolved}"));
+        self.compare_with_serving();
+        self.stop_all();
+        if !goal.is_earlier {
+            self.heading("The newest restore point is fixed only now that no member writes.");
+            self.lines.push(resolution);
+        }
+        self.heading(
+            "Restore each. Former data moves into .before-restore-*, in its data directory.",
+        );
+        self.on_all(&format!("--restore {resolved}"));
+    }
+
+    /// `backup restore` for a member that runs in place.
+    fn restore_here(&self, host: &Host, arguments: &str) -> String {
+        let at = &self.at;
+        format!(
+            "quorate backup restore {arguments} --decrypt-with {at}/backup.key \
+             --config-file {at}/hosts/{}/quorate.yaml --description {at}/{DECLARATION}",
+            host.name
+        )
     }
 
     fn warn_of_losses(&mut self) {
@@ -168,76 +246,14 @@ impl Writer<'_> {
         }
     }
 
-    fn prepare_rehearsals(&mut self) {
-        let at = self.at.clone();
-        if self.situation.next.is_in_place {
-            let restore = self.restore_here(&format!("{at}/{REHEARSAL}.yaml"), "\"$@\"");
-            self.lines.push(format!(
-                "rehearse() (scratch={at}/{REHEARSAL}; trap 'rm -rf \"$scratch\"' EXIT; rm -rf \"$scratch\"; {restore} >/dev/null)"
-            ));
-        } else if self.situation.is_drill {
-            self.lines.push(format!("[ ! -e {at}/../quorate.deb ] || ln -sf ../quorate.deb {at}/"));
-        }
-    }
-
-    fn configuration(&self, host: &Host) -> String {
-        format!("{}/hosts/{}/quorate.yaml", self.at, host.name)
-    }
-
-    /// `backup restore` for a member that runs in place.
-    fn restore_here(&self, configuration: &str, arguments: &str) -> String {
-        let at = &self.at;
-        format!(
-            "quorate backup restore {arguments} --config-file {configuration} \
-             --description {at}/{DECLARATION}"
-        )
-    }
-
-    /// The command that restores into scratch space.
-    fn rehearsal(&self, host: &Host, arguments: &str) -> String {
-        if self.situation.next.is_in_place {
-            format!("rehearse {arguments}")
-        } else {
-            format!("{}/on {} --check {arguments}", self.at, host.name)
-        }
-    }
-
-    /// The command that sets `point` to the flags which name exactly the restore point.
-    fn resolution(&self, host: &Host, arguments: &str) -> String {
-        let command = if self.situation.next.is_in_place {
-            self.restore_here(&self.configuration(host), &format!("{arguments} --dry-run"))
-        } else {
-            format!("{}/on {} --resolve {arguments}", self.at, host.name)
-        };
-        format!("point=$({command})")
-    }
-
-    /// The first rehearsal, which explains a key that does not fit.
-    fn rehearse_first(&mut self, host: &Host, arguments: &str) {
-        let rehearsal = self.rehearsal(host, arguments);
-        self.lines.push(format!(
-            "failure=$({rehearsal} 2>&1) || {{ printf '%s\\n' \"$failure\" >&2\n\
-             case $failure in *'{WRONG_KEY}'*) echo '{OUTDATED_KEY}' >&2 ;; esac; exit 1; }}"
-        ));
-    }
-
-    /// An earlier backup cannot show that the directory is outdated, so the newest one is asked.
-    /// Other failures only warn, since they may be the reason for restoring an earlier one.
-    fn check_newest(&mut self, host: &Host, arguments: &str) {
-        let rehearsal = self.rehearsal(host, arguments);
-        let outdated = Refusal::WORDS;
-        self.comment("Stop if the newest backup shows that this directory is outdated.");
-        self.lines.push(format!(
-            "said=$({rehearsal} 2>&1) || case $said in\n\
-             *'{outdated}'*) printf '%s\\n' \"$said\" | grep -v '^{{' >&2; exit 1 ;;\n\
-             *'{WRONG_KEY}'*) echo '{LACKS_KEY}' >&2; exit 1 ;;\n\
-             *) echo '{UNREADABLE}' >&2 ;;\n\
-             esac"
-        ));
-    }
-
     fn stop_all(&mut self) {
         let Situation { next, seen, .. } = self.situation;
+        if next.is_in_place {
+            self.heading("Here, stop the members by hand. The steps end if one still runs.");
+            let retired = next.retired_hosts.iter().filter(|it| seen.serves(it));
+            retired.chain(self.hosts()).for_each(|host| self.step(host, "--stop"));
+            return;
+        }
         self.heading("Stop all members, and with them the archive.");
         let is_left = |old: &&Host| next.wanted.hosts.iter().all(|it| it.address != old.address);
         for host in next.retired_hosts.iter().filter(is_left) {
@@ -262,20 +278,33 @@ impl Writer<'_> {
         self.on_all("--stop");
     }
 
+    /// The wait has no limit, since its length depends on the data's size. It prints the cause
+    /// after each round of attempts.
     fn start_restored(&mut self) {
-        let at = self.at.clone();
-        self.heading("Start them, only now that all are restored.");
-        self.lines.push(format!("touch {at}/{BOOTSTRAPPED}; : >{at}/{RESTORE}"));
-        self.start_all();
-        if self.mode() == Mode::Tikv {
-            self.heading("Keep TiKV's clients away until the regions are loaded.");
+        let Situation { next, act, .. } = self.situation;
+        let Some((first, others)) = self.hosts().split_first() else { return };
+        self.start(first, false);
+        if act.restores_once(self.mode()) && !others.is_empty() {
+            // A member that joins gives up if no peer answers.
+            self.lines.push(format!(
+                "retry env ETCDCTL_ENDPOINTS={} quorate ctl member list --consistency s >/dev/null",
+                shell(&first.client_url())
+            ));
+        }
+        for host in others {
+            self.start(host, false);
+        }
+        self.ctl("until retry ", "endpoint health; do :; done");
+        if act.restores_once(self.mode()) {
+            for host in others {
+                self.ctl("retry ", &format!("member wait {}", host.name));
+            }
+        } else if self.mode() == Mode::Tikv {
+            self.comment("Keep TiKV's clients away until the regions are loaded.");
             self.ctl("while ", "doctor 2>&1 | grep restore-unfinished; do sleep 2; done");
         }
-        if self.situation.is_drill {
-            self.warn(&format!(
-                "After the steps, check the data with {at}/ctl.env. Then stop the drill's members \
-                 and wipe their hosts, which hold production's data."
-            ));
+        if !next.is_in_place {
+            self.lines.push(format!(": >{}/{RESTORE}", self.at));
         }
     }
 }

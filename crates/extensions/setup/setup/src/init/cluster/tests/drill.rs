@@ -35,7 +35,7 @@ fn drill_shares_no_host_key_or_repository_with_production() {
             calls.all(|it| it.contains("/drill/on t ") || it.contains("/drill/on u ")),
             "{steps}"
         );
-        assert_has(&steps, "on u --restore /mnt/b $point --check-repository --drill");
+        assert_has(&steps, "on t --stage M /mnt/b --to-latest --check-repository --drill");
         let own = prod.read("drill/hosts/t/quorate.yaml");
         assert!(own.contains("9GiB") && own.contains("-drill\n"), "{own}");
         assert!(["/mnt/b", "site-parent", "10.0.0.1:"].iter().all(|it| !own.contains(it)), "{own}");

@@ -144,6 +144,36 @@ impl Directory {
     }
 }
 
+/// The scripts of one directory, with the mark `M` and without the directory's path.
+pub(in crate::init) struct Scripts {
+    /// It holds the hosts' files.
+    pub(in crate::init) directory: PathBuf,
+    pub(in crate::init) to_latest: String,
+    pub(in crate::init) to_earlier: String,
+    /// The steps without `--restore`, while no majority answers.
+    pub(in crate::init) start: String,
+    _files: Directory,
+}
+
+impl Scripts {
+    /// For a cluster of the hosts `old` that is restored onto the hosts `new`.
+    pub(in crate::init) fn of(old: &str, new: &str) -> Self {
+        let prod = Directory::new(old, Mode::Raft);
+        prod.with_hosts(new);
+        let script = |act: &Act| {
+            let script = prod.script(act, Observation::default()).unwrap();
+            script.replace(&format!("{}/", prod.path.display()), "")
+        };
+        Self {
+            directory: prod.path.clone(),
+            to_latest: script(&restore("", "")),
+            to_earlier: script(&restore("", "--to-revision 2")),
+            start: script(&Act::Update),
+            _files: prod,
+        }
+    }
+}
+
 #[track_caller]
 fn assert_has(text: &str, words: &str) {
     assert!(text.contains(words), "{words:?} in {text}");

@@ -3,31 +3,22 @@
 use super::*;
 
 #[test]
-fn restore_waits_for_the_regions_only_with_tikv() {
-    for mode in [Mode::Raft, Mode::Tikv] {
-        let prod = Directory::new("a b c", mode);
-        let steps = prod.script(&restore("", ""), running("a b c")).unwrap();
-        assert_eq!(steps.contains("grep restore-unfinished"), mode == Mode::Tikv, "{steps}");
-    }
-}
-
-#[test]
-fn restore_rehearses_before_it_stops_and_starts_none_before_all_are_restored() {
+fn one_host_restores_before_any_stops_and_swaps_after_the_others_are_vacated() {
     let prod = Directory::new("a b c", Mode::Accountable);
     prod.with_hosts("a b");
     for (seen, stop) in [(running("a b c"), "--stop"), (Observation::default(), "--stop || true")] {
+        let serves = seen.has_answer();
         let steps = prod.run(&restore("", ""), seen);
-        let resolve = "point=$(on a --resolve /mnt/b --to-latest)";
-        let words = "/mnt/b $point --check-repository";
-        assert!(steps.starts_with("grep -qs M .restore ||"), "{steps}");
-        assert_has(&steps, "}; failure=$(on a --check /mnt/b --to-latest --check-repository 2>&1)");
+        let words = "M /mnt/b --to-latest --check-repository";
+        assert_has(&steps, &format!("exit 1; }}; on b --vacate --check; on a --stage {words}; "));
+        assert_eq!(steps.contains("serves now") && steps.contains("read -r answer"), serves);
         assert_has(
             &steps,
             &format!(
-                "exit 1; }}; {resolve}; \
-                 on b --check {words}; on c@10.0.0.3 {stop}; on a --stop; on b --stop; {resolve}; \
-                 on a --restore {words}; on b --restore {words}; touch founded; : >.restore; \
-                 on a --start"
+                "on c@10.0.0.3 {stop}; on a --stop; on b --stop; on a --restage {words}; \
+                 on b --vacate; on a --swap M; touch founded; echo M restored >.restore; \
+                 on a --start --no-block; env ETCDCTL_ENDPOINTS=1 member list --consistency s; \
+                 on b --start --no-block; until endpoint health"
             ),
         );
     }
@@ -43,57 +34,34 @@ fn restore_rehearses_before_it_stops_and_starts_none_before_all_are_restored() {
 }
 
 #[test]
-fn earlier_restore_point_is_resolved_once_and_the_newest_backup_judges_the_directory() {
-    let prod = Directory::new("a", Mode::Raft);
-    let steps = |source: &str, goal: &str| prod.run(&restore(source, goal), Observation::default());
-    for goal in
-        ["--copy x", "--to-time=1", "--to-revision 5 --history h --until-index 9 --bump-revision 7"]
-    {
-        let steps = steps("", &format!("{goal} --skip-regions"));
-        assert_has(
-            &steps,
-            "said=$(on a --check /mnt/b --to-latest --check-repository --skip-regions",
-        );
-        assert_has(
-            &steps,
-            &format!("esac; failure=$(on a --check /mnt/b {goal} --skip-regions 2>&1)"),
-        );
-        assert_has(
-            &steps,
-            &format!(
-                "}}; point=$(on a --resolve /mnt/b {goal} --skip-regions); on a --stop; \
-                 on a --restore /mnt/b $point --skip-regions;"
-            ),
-        );
+fn earlier_restore_point_is_restored_once() {
+    let prod = Directory::new("a", Mode::Tikv);
+    for goal in ["--copy x", "--to-time=1", "--to-revision 5 --history h --skip-regions"] {
+        let steps = prod.run(&restore("", goal), Observation::default());
+        assert_has(&steps, &format!("on a --stage M /mnt/b {goal}; on a --stop; on a --swap M"));
+        assert!(!steps.contains("doctor"), "{steps}");
     }
-    let named = steps("", "--history h");
-    assert_has(&named, "--resolve /mnt/b --to-latest --history h");
-    assert_has(&named, "said=$(on a --check /mnt/b --to-latest --check-repository 2>&1");
-    let file = steps("/srv/x.db", "");
-    assert_has(&file, "said=$(on a --check /mnt/b --to-latest 2>&1");
-    assert_has(&file, "esac; failure=$(on a --check /srv/x.db --to-latest 2>&1");
-    assert_has(
-        &steps("/mnt/mirror", "--copy x"),
-        "said=$(on a --check /mnt/mirror --to-latest 2>&1",
-    );
+    let named = prod.run(&restore("/srv/x.db", "--feature-level 8"), Observation::default());
+    assert_has(&named, "--restage M /srv/x.db --to-latest --feature-level 8;");
 }
 
 #[test]
-fn only_an_outdated_directory_or_key_stops_the_restore_of_an_earlier_point() {
-    let prod = Directory::new("a", Mode::Raft);
-    let steps = prod.script(&restore("", "--copy x"), Observation::default()).unwrap();
-    let check = &steps[steps.find("said=").unwrap()..steps.find("\nfailure=").unwrap()];
-    for (failure, stops) in [
-        (quorate_description::Refusal::RetiredCa(1).to_string(), true),
-        (quorate_age::Error::WrongKey.to_string(), true),
-        ("a segment is damaged".to_owned(), false),
+fn every_host_restores_under_bft_and_below_level_8() {
+    for (mode, flags) in [
+        (Mode::Bft, "--enable-auth"),
+        (Mode::Tikv, "--feature-level 7"),
+        (Mode::Raft, "--feature-level=7"),
     ] {
-        fs::write(prod.path.join("on"), format!("#!/bin/sh\necho '{failure}' >&2; exit 1"))
-            .unwrap();
-        // A script that was just written may be busy for `exec`, so the shell reads it.
-        let check = check.replace("said=$(", "said=$(sh ");
-        let output = Command::new("sh").args(["-ec", &check]).output().unwrap();
-        assert_eq!((output.status.success(), output.stderr.is_empty()), (!stops, false));
+        let prod = Directory::new("a b c d", mode);
+        let steps = prod.run(&restore("", flags), Observation::default());
+        let words = format!("/mnt/b $point {flags} --check-repository");
+        let resolve =
+            format!("point=$(on a --resolve /mnt/b --to-latest {flags} --check-repository)");
+        assert_has(&steps, &format!("{resolve}; on a --check {words}; on b --check"));
+        assert_has(&steps, &format!("on d --check {words}; on a --stop"));
+        assert_has(&steps, &format!("on d --stop; {resolve}; on a --restore {words}"));
+        assert_has(&steps, &format!("on d --restore {words}; touch founded"));
+        assert_eq!(steps.contains("grep restore-unfinished"), mode == Mode::Tikv, "{steps}");
     }
 }
 
@@ -128,29 +96,36 @@ fn only_the_endpoint_and_the_account_move_a_bucket() {
 }
 
 #[test]
-fn failed_rehearsal_stops_and_explains_a_wrong_key() {
-    let prod = Directory::new("a", Mode::Tikv);
-    let steps = prod.script(&restore("", ""), Observation::default()).unwrap();
-    let check = &steps[steps.find("failure=").unwrap()..steps.find("\npoint=").unwrap()];
-    let check = check.replace("failure=$(", "failure=$(sh ");
-    let wrong_key = quorate_age::Error::WrongKey.to_string();
-    for (failure, is_explained) in [(wrong_key.as_str(), true), ("damaged", false)] {
-        fs::write(prod.path.join("on"), format!("echo '{failure}' >&2; exit 1")).unwrap();
-        let output = Command::new("sh").args(["-ec", &check]).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(!output.status.success() && said.contains(failure), "{said}");
-        assert_eq!(said.contains("older copy"), is_explained);
-    }
+fn only_the_host_that_restores_gets_the_keys_of_a_named_bucket() {
+    let prod = Directory::new("a", Mode::Raft);
+    let steps = prod.script(&restore("s3://mirror/prod", ""), Observation::default()).unwrap();
+    assert_has(&steps, "put the bucket's keys into");
+    let ssh = prod.path.join("ssh");
+    fs::write(&ssh, "tar -t").unwrap();
+    let sends = |option: &str| {
+        let mut on = Command::new("sh");
+        on.arg(prod.path.join("on")).args(["a", option]);
+        let output = on.env("QUORATE_SSH", format!("sh {}", ssh.display())).output().unwrap();
+        let sent = String::from_utf8(output.stdout).unwrap();
+        ["backup.key", "bucket.env"].map(|name| sent.contains(name))
+    };
+    // A file of comments would hide the keys that the host has.
+    assert_eq!(sends("--stage"), [true, false]);
+    fs::write(prod.path.join("bucket.env"), "AWS_ACCESS_KEY_ID=offsite\n").unwrap();
+    assert_eq!(["--stage", "--restage", "--vacate"].map(sends), [[true; 2], [true; 2], [false; 2]]);
 }
 
 #[test]
-fn plain_file_is_restored_in_place_without_the_key() {
+fn members_in_place_bootstrap_no_cluster_after_a_restore() {
     let home = tempfile::tempdir().unwrap();
-    let file = home.path().join("snap.db").display().to_string();
-    fs::write(&file, "plain").unwrap();
     let prod = Directory { path: home.path().join("prod"), _home: home };
-    create(&prod.path, Description::new(hosts("a=127.0.0.1"), "/mnt/b".into()), true).unwrap();
-    let steps = prod.script(&restore(&file, ""), Observation::default()).unwrap();
-    assert_has(&steps, "rehearse /mnt/b --to-latest --decrypt-with");
-    assert!(steps.lines().all(|it| !it.contains(&file) || !it.contains("--decrypt-with")));
+    let wanted = Description::new(hosts("a=127.0.0.1 b=127.0.0.1:3379"), "/mnt/b".into());
+    create(&prod.path, wanted, true).unwrap();
+    let joins =
+        || ["a", "b"].map(|it| prod.read(&format!("hosts/{it}/quorate.yaml")).contains("existing"));
+    prod.script(&restore("", ""), Observation::default()).unwrap();
+    assert_eq!(joins(), [true; 2]);
+    // The steps were not taken, and the cluster has never run.
+    prod.script(&Act::Update, Observation::default()).unwrap();
+    assert_eq!(joins(), [false; 2]);
 }

@@ -1,0 +1,47 @@
+//! The steps of a restore for a member that runs from `init`'s own directory. No unit supervises
+//! it, so the operator stops it, and its lock shows whether that is done.
+
+use std::{path::Path, process::Command};
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_cli_common::datadir::member_dir::check_unused;
+
+use super::{CONFIGURATION, DESCRIPTION, plan::NOT_STAGED, request::Request, staging};
+use crate::init::{cluster::Configuration, files};
+
+/// `directory` is `init`'s, and `name` is the member's.
+pub(super) fn perform(directory: &Path, name: &str, request: &Request) -> Result<()> {
+    let configuration =
+        Configuration::read(&directory.join("hosts").join(name).join(CONFIGURATION))?;
+    let data = configuration.setting("data-dir")?.context("write data-dir in quorate.yaml")?;
+    let data = Path::new(&data);
+    if let Request::Stage(request) = request {
+        let private = tempfile::tempdir().context("create a temporary directory")?;
+        let program = || Ok(Command::new(std::env::current_exe().context("find this program")?));
+        return staging::stage(request, data, &program, &|staged| {
+            let mut own = configuration.clone();
+            own.set("data-dir", staged.to_string_lossy())?;
+            own.set("initial-cluster-state", "new")?;
+            let path = private.path().join(CONFIGURATION);
+            files::put(&path, own.content.as_bytes(), 0o600)?;
+            let mut restore = program()?;
+            restore.args(["backup", "restore", &request.arguments.source]);
+            restore.args(&request.arguments.flags).arg("--config-file").arg(path);
+            restore.arg("--decrypt-with").arg(directory.join("backup.key"));
+            restore.arg("--description").arg(directory.join(DESCRIPTION));
+            Ok(restore)
+        });
+    }
+    check_unused(data).context("stop all members, and repeat the steps")?;
+    if let Request::Swap { mark } = request {
+        ensure!(staging::staged_mark(data)?.as_ref() == Some(mark), NOT_STAGED);
+        staging::set_aside(data)?;
+        staging::move_in(data)
+    } else if *request == (Request::Vacate { is_check: false }) {
+        staging::set_aside(data)
+    } else if *request == Request::Stop {
+        Ok(())
+    } else {
+        bail!("a member in place takes only the steps of a restore: run init for them")
+    }
+}
