@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_duties::{Feature, Features};
 use quorate_etcd_kv::{
     ApplyOutput, Committed, ReadError, Reader,
-    feed::{FeedBuffer, FeedPosition},
+    feed::{FeedBuffer, FeedPosition, FeedSource},
 };
 use tokio::{
     sync::Notify,
@@ -76,15 +76,16 @@ impl Feed {
     /// Takes note of a run that led to `head`, as [`FeedBuffer::record`] does.
     pub fn record<'a>(
         &self,
-        run: impl Iterator<Item = (Committed<'a>, u64)>,
+        run: impl Iterator<Item = (Committed<'a>, FeedSource)>,
         output: &ApplyOutput,
+        level: u8,
         head: FeedPosition,
     ) {
         let mut buffer = self.buffer();
         if !buffer.is_started() {
             return buffer.skip_to(head);
         }
-        buffer.record(run, output, self.wall_ms());
+        buffer.record(run, output, level, self.wall_ms());
         drop(buffer);
         self.advanced.notify_waiters();
     }

@@ -69,17 +69,19 @@ pub use apply::output::{
 pub use budget::Budget;
 pub use cluster::account::AccountRecords;
 pub use cluster::feature_level::{
-    FEATURE_LEVEL_FIRST, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY,
-    FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS,
-    FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
+    FEATURE_LEVEL_FIRST, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECORDS,
+    FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STORES,
+    FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
 };
 pub use cluster::member::{MemberDirectories, MemberDirectory};
 pub use cluster::member_info::{MemberAttributes, MemberInfo};
+pub use cluster::setting_declarations::{ARCHIVE_SETTING, STORES_SETTING};
 pub use cluster::settings::{
     SETTING_BYTES_MAX, SETTING_PATH, Setting, SettingChange, SettingRequest,
 };
 pub use cluster::storage_settings::{
     AutoCompaction, COMPACTION_SETTING, QUOTA_SETTING, StorageSettings, StoredSetting,
+    quota_bytes_max,
 };
 pub use cluster::store_table::{
     JOINED_STORES_MAX, JoinedStore, StoreAdoption, StoreChange, StoreCommand, StoreFounding,

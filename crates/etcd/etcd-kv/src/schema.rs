@@ -58,9 +58,9 @@ quorate_engine::replicated_tables! {
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Rebuilt;
         STANDBY_ROW = b"standby" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
-        /// The flags of a restored cluster seed its own.
+        /// Each setting [declares](crate::cluster::setting_declarations) whether it returns.
         SETTING_ROWS = b"setting/" =>
-            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
         CHAIN_ROW = b"chain" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Unsupported;
         /// It has the revoked keys, and says whether commits are certified.

@@ -12,18 +12,12 @@ use quorate_etcd_kv::{
 
 use crate::config::{QUOTA_BYTES_DEFAULT, ServerConfig};
 
-/// An accountable member's quota is at most this many times its flag. A liar can change the setting,
-/// and must not lift the bound on its own writes; and a member that has not applied the change yet
-/// must still take its leader's snapshot.
-const ACCOUNTABLE_QUOTA_FLAGS_MAX: u64 = 2;
-
 impl ServerConfig {
     /// The quota in force, in bytes. An unreadable setting never means that there is no limit.
     pub fn quota_in_force(&self, stored: StorageSettings) -> u64 {
         match (stored.quota, self.quota_flag_bytes()) {
-            (Set(bytes), _) => bytes.min(self.quota_bytes_max()),
             (Unreadable, u64::MAX) => QUOTA_BYTES_DEFAULT,
-            (Unset | Unreadable, flag) => flag,
+            (quota, flag_bytes) => quota.in_force(flag_bytes, self.is_accountable),
         }
     }
 
@@ -78,8 +72,7 @@ impl ServerConfig {
     }
 
     fn quota_bytes_max(&self) -> u64 {
-        let of_accountable = self.quota_flag_bytes().saturating_mul(ACCOUNTABLE_QUOTA_FLAGS_MAX);
-        if self.is_accountable { of_accountable } else { u64::MAX }
+        quorate_etcd_kv::quota_bytes_max(self.quota_flag_bytes(), self.is_accountable)
     }
 }
 

@@ -3,14 +3,11 @@
 //! Going on would be worse than stopping: the member would skip what the others apply, and its
 //! state would differ from theirs.
 
-use quorate_etcd_kv::{ApplyOutput, Command, FEATURE_LEVEL_STORES, Reader};
+use quorate_etcd_kv::{ARCHIVE_SETTING, ApplyOutput, Command, FEATURE_LEVEL_STORES, Reader};
 use quorate_etcd_member::ServerConfig;
 use quorate_host::HostBuilder;
 use quorate_node::{Entry, Envelope};
 use quorate_raft::{EntryKind, Index};
-
-/// The setting in which a cluster records its archive.
-const ARCHIVE_SETTING: &str = "archive";
 
 /// An extension that the cluster uses, and this member does not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -426,7 +426,7 @@ fn share(
     }
     let host = Arc::clone(&replica.host);
     let readiness = Readiness::new(host.clock.now(), config.cluster_ready_wait);
-    let feed = Feed::new(FeedPosition::of(&reader), config.feed_buffer_bytes);
+    let feed = Arc::new(Feed::new(FeedPosition::of(&reader), config.feed_buffer_bytes));
     if config.features().has(quorate_duties::Feature::Archive) {
         feed.buffer().start();
     }

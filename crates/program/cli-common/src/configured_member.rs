@@ -34,6 +34,8 @@ pub struct ConfiguredMember {
     pub consensus: &'static str,
     /// Whether the member runs a store of regions.
     pub has_store: bool,
+    /// `quota-backend-bytes`, if it is set; the largest number for no limit.
+    pub quota_flag_bytes: Option<u64>,
     /// The values of `archive-to` and `backup-dir`, each with its key.
     pub backup_places: Vec<(&'static str, String)>,
 }

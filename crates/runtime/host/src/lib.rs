@@ -57,9 +57,9 @@ pub use datadir::{
     log_unopened, open_wal, owner,
 };
 pub use env::{
-    Activity, Clock, Env, IDLE_PAUSE, Idleness, Job, Jobs, NeverYield, NoObserver, Observed,
-    Observer, PeerFault, PeerScreen, Peers, Turns, WarningThrottle, milliseconds, nanoseconds,
-    wall_clock, wall_clock_ms,
+    Activity, Clock, EntryClock, Env, IDLE_PAUSE, Idleness, Job, Jobs, NeverYield, NoObserver,
+    Observed, Observer, PeerFault, PeerScreen, Peers, Turns, WarningThrottle, milliseconds,
+    nanoseconds, wall_clock, wall_clock_ms,
 };
 pub use error::Error;
 pub use host::{

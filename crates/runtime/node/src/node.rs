@@ -292,6 +292,20 @@ impl Node {
         self.visit(group, &mut Call { now, log, out }, |group, _| group.rewind(applied));
     }
 
+    /// Whether this node leads `group`, and [`Self::finish`] may append proposals to its log.
+    #[inline]
+    pub fn has_proposals_to_append(&self, group: GroupId) -> bool {
+        matches!(self.groups.get(group), Some(GroupSlot::Active(it)) if it.has_proposals_to_append())
+    }
+
+    /// Puts `time_ms` into the [envelope](crate::Envelope) of each proposal that the next
+    /// [`Self::finish`] appends to `group`. Every member must be able to read such entries.
+    pub fn date_entries(&mut self, group: GroupId, time_ms: u64) {
+        if let Some(GroupSlot::Active(group)) = self.groups.get_mut(group) {
+            group.dater.get_or_insert_default().time_ms = Some(time_ms);
+        }
+    }
+
     /// Ends a round and batches what was queued. Call it before executing the effects. Its cost is
     /// proportional to the groups that had events.
     pub fn finish(&mut self, now: Mono, log: &mut dyn LogStore, out: &mut NodeEffects) {

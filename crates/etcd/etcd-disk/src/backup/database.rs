@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256, digest::Output};
 use crate::backup::{
     Error, MemberLocation, Provenance,
     bolt::{BoltFile, Item},
+    cluster_facts::ClusterFacts,
     error::During,
     schema::{self, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
     stream_backup::StreamBackup,
@@ -59,6 +60,7 @@ pub(crate) struct Head {
     pub(crate) has_auth: bool,
     locations: Vec<MemberLocation>,
     timeline: Option<Timeline>,
+    facts: Option<ClusterFacts>,
     compacted: Option<i64>,
     version: String,
     has_meta: bool,
@@ -212,6 +214,9 @@ impl Database {
                 None => bail!("etcd 3.7 has no such bucket, and what it holds would be lost"),
             }
         })?;
+        for setting in self.head.facts.iter().flat_map(|it| &it.settings) {
+            loader.load_setting(setting)?;
+        }
         if let Some(revision) = self.head.compacted {
             loader.compact(revision);
         }
@@ -227,6 +232,12 @@ impl Database {
     /// The locations of its cluster's members, if it records them.
     pub fn locations(&self) -> &[MemberLocation] {
         &self.head.locations
+    }
+
+    /// Whether its cluster had regions, which it does not hold. `None` if it does not say: etcd or
+    /// a release up to 0.5.0 wrote it.
+    pub fn had_regions(&self) -> Option<bool> {
+        self.head.facts.as_ref().map(|it| it.has_regions)
     }
 
     /// Its compacted revision, if it has one.
@@ -305,6 +316,7 @@ impl Head {
         };
         file.walk(|name| buckets.contains(&name), note)?;
         ensure!(head.has_meta, "it is not an etcd database: it has no bucket {META}");
+        head.facts.take_if(|it| !it.describe(head.applied));
         let is_known =
             schema::minor_version(&head.version).is_some_and(|it| it <= schema::VERSION_NEWEST);
         ensure!(
@@ -333,6 +345,7 @@ impl Head {
             schema::MEMBER_LOCATIONS => {
                 self.locations = MemberLocation::of_row(value).take(DATABASE_MEMBERS_MAX).collect();
             }
+            schema::CLUSTER_FACTS => self.facts = ClusterFacts::decode(value).ok(),
             schema::TIMELINE => self.timeline = Timeline::decode(value).ok(),
             schema::STORAGE_VERSION => self.version = value.escape_ascii().to_string(),
             _ => {}

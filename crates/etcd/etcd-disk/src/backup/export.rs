@@ -20,6 +20,7 @@ use sha2::{Digest, Sha256};
 use crate::backup::{
     MemberLocation, Meter, Stage,
     bolt::{BoltWriter, Layout},
+    cluster_facts::ClusterFacts,
     error::During,
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
 };
@@ -53,7 +54,7 @@ pub struct Export {
     /// `None` after the end.
     pass: Option<(Dump, BoltWriter)>,
     layout: Option<Layout>,
-    /// The protections could not be read, so the first chunk is this error.
+    /// The protections or the cluster's facts could not be read, so the first chunk is this error.
     failure: Option<Error>,
 }
 
@@ -61,15 +62,18 @@ pub struct Export {
 type Rows = BTreeMap<(&'static str, Vec<u8>), Vec<u8>>;
 
 impl Export {
-    /// Reads only the protections yet.
+    /// Reads only the protections and the cluster's facts yet.
     pub fn new(reader: Reader, mut provenance: Provenance) -> Self {
         let protections = reader.protections().map(|mut all| {
             all.append(&mut provenance.protections);
             provenance.protections = all;
         });
-        let cluster_rows = cluster_rows(&reader, provenance);
-        let mut export =
-            Self { reader, cluster_rows, pass: None, layout: None, failure: protections.err() };
+        let mut cluster_rows = cluster_rows(&reader, provenance);
+        let facts = ClusterFacts::of(&reader).map(|facts| {
+            cluster_rows.insert((META, schema::CLUSTER_FACTS.to_vec()), facts.encode_to_vec());
+        });
+        let failure = protections.and(facts).err();
+        let mut export = Self { reader, cluster_rows, pass: None, layout: None, failure };
         export.begin_pass();
         export
     }

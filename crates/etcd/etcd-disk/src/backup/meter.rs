@@ -82,6 +82,9 @@ pub(crate) fn fingerprint(reader: &Reader, mut tell: impl FnMut(u64)) -> Result<
     for (key, value) in reader.protections()? {
         add(Bucket::Auth, &key, &value);
     }
+    for setting in reader.returning_settings()? {
+        add(Bucket::Auth, setting.name.as_bytes(), &setting.value);
+    }
     let mut dump = Dump::new(reader.clone());
     let mut is_whole = false;
     while !is_whole {

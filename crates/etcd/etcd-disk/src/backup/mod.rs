@@ -18,6 +18,7 @@
 
 mod backup_dir;
 mod bolt;
+mod cluster_facts;
 mod database;
 mod error;
 mod etcd_log;

@@ -128,6 +128,12 @@ pub fn restore<E: Into<Cause>>(
         tracing::info!("cleared the NOSPACE alarm: a member that is out of quota raises it again");
     }
     loader.raise_level(feature_level)?;
+    for name in loader.keep_settings(feature_level)? {
+        tracing::warn!(
+            name,
+            "this feature level lacks a setting of the backup: the members' flags count"
+        );
+    }
     loader.leave_unfinished(unfinished)?;
     let mut learners = BTreeSet::new();
     if others_join {
@@ -143,6 +149,12 @@ pub fn restore<E: Into<Cause>>(
         // The level is part of the state. The first one leaves the id as earlier builds compute it.
         identity.cluster_id ^= u64::from(store.feature_level() - FEATURE_LEVEL_FIRST);
         identity.cluster_id ^= unfinished.loader.unwrap_or(0);
+    }
+    for setting in store.reader().returning_settings()? {
+        tracing::info!(
+            name = setting.name,
+            "restored a cluster setting: see `quorate ctl settings`"
+        );
     }
     if !store.reader().alarms()?.is_empty() {
         tracing::warn!("the data has alarms raised, which stay: see `quorate ctl alarm list`");

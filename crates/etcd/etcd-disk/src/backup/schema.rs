@@ -11,6 +11,7 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const META: &str = "meta";
 pub(crate) const CLUSTER_BUCKETS: [&str; 4] = [CLUSTER, MEMBERS, "members_removed", META];
 
+pub(crate) const CLUSTER_FACTS: &[u8] = b"quorate/cluster";
 pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub(crate) const CONF_STATE: &[u8] = b"confState";
 pub(crate) const CONSISTENT_INDEX: &[u8] = b"consistent_index";

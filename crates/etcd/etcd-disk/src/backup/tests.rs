@@ -1,5 +1,6 @@
 //! A sample key space with a little of everything, and shared test helpers.
 
+mod cluster_facts;
 mod etcd_logs;
 mod etcd_members;
 mod files;

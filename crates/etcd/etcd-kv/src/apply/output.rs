@@ -223,6 +223,10 @@ pub struct LeaseRecord {
 /// The result of applying a run of entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ApplyOutput {
+    /// The changes of settings that backups carry, each with its entry's index.
+    pub settings: Vec<(u64, crate::SettingChange)>,
+    /// The index of the entry that has bootstrapped the stores of regions.
+    pub stores_founded: Option<u64>,
     /// One for each entry of the run with a command, in order.
     pub replies: Vec<Result<Reply, RequestError>>,
     /// The kind of each of these commands.

@@ -44,6 +44,10 @@ pub const FEATURE_LEVEL_NET_QUOTAS: u8 = 8;
 /// earlier releases would ignore.
 pub const FEATURE_LEVEL_RESTORE_GATE: u8 = 8;
 
+/// From this level on, the leader puts its time into each command's entry, and the stores' settings
+/// have a [copy in the key space](crate::STORES_SETTING).
+pub const FEATURE_LEVEL_RECORDS: u8 = 8;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

@@ -7,6 +7,7 @@ pub(crate) mod feature_level;
 pub(crate) mod member;
 pub(crate) mod member_info;
 pub(crate) mod protections;
+pub(crate) mod setting_declarations;
 pub(crate) mod settings;
 pub(crate) mod storage_settings;
 pub(crate) mod store_table;

@@ -1,12 +1,14 @@
 //! Named settings of the cluster, which change by compare-and-set.
 //!
 //! No command depends on a value. Clients do not see the settings among their keys, and
-//! a change moves no revision and no hash. No backup, archive or standby carries them.
+//! a change moves no revision and no hash. Each [declares](super::setting_declarations) whether
+//! backups carry it.
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_engine::{Staged, View};
 
+use super::setting_declarations::{returning, returns};
 use crate::{
     Error, ReadError, Reader,
     schema::{META, SETTING_ROWS},
@@ -74,19 +76,60 @@ impl Reader {
     pub fn setting(&self, name: &str) -> Result<Setting, ReadError> {
         Ok(read(&**self.view(), name)?)
     }
+
+    /// The settings that have a value and return with a backup, as changes of a new cluster's.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn returning_settings(&self) -> Result<Vec<SettingChange>, Error> {
+        let mut found = Vec::new();
+        for (name, _) in returning() {
+            let value = read(&**self.view(), name)?.value;
+            if !value.is_empty() {
+                found.push(SettingChange { name: name.to_owned(), version: 0, value });
+            }
+        }
+        Ok(found)
+    }
 }
 
-pub(crate) fn apply(staged: &mut Staged, change: &SettingChange) -> Result<(), Error> {
+/// Takes a setting from a backup or an archive, if it is one that returns. Its version there says
+/// nothing of this state's.
+pub(crate) fn load(staged: &mut Staged, saved: &SettingChange) -> Result<bool, Error> {
+    let version = read(&*staged, &saved.name)?.version;
+    Ok(returns(&saved.name) && apply(staged, &SettingChange { version, ..saved.clone() })?)
+}
+
+/// Removes the returned settings that a new cluster at `level` cannot have, and gives their names.
+/// The others begin at version 1: members that reach one restore point from different bases must
+/// agree on the version, or a later change would take effect on only some of them.
+pub(crate) fn begin_cluster(staged: &mut Staged, level: u8) -> Result<Vec<&'static str>, Error> {
+    let mut dropped = Vec::new();
+    for (name, needed) in returning() {
+        let Setting { version, value } = read(&*staged, name)?;
+        if !value.is_empty() && level >= needed {
+            staged.put(META, key(name), Setting { version: 1, value }.encode_to_vec());
+        } else if version > 0 {
+            dropped.extend((!value.is_empty()).then_some(name));
+            staged.delete(META, key(name));
+        }
+    }
+    Ok(dropped)
+}
+
+/// Returns whether the change has taken effect.
+pub(crate) fn apply(staged: &mut Staged, change: &SettingChange) -> Result<bool, Error> {
     if !change.fits() {
-        return Ok(());
+        return Ok(false);
     }
     let version = read(&*staged, &change.name)?.version;
     let has_room = version > 0 || SETTING_ROWS.read(&*staged)?.len() < SETTING_ROWS_MAX;
-    if has_room && version == change.version {
+    let takes_effect = has_room && version == change.version;
+    if takes_effect {
         let setting = Setting { version: version.saturating_add(1), value: change.value.clone() };
         staged.put(META, key(&change.name), setting.encode_to_vec());
     }
-    Ok(())
+    Ok(takes_effect)
 }
 
 pub(super) fn key(name: &str) -> Vec<u8> {

@@ -17,6 +17,16 @@ pub const QUOTA_SETTING: &str = "quota-backend-bytes";
 /// the retention's unit, so the two change together.
 pub const COMPACTION_SETTING: &str = "auto-compaction";
 
+/// An accountable member's quota is at most this many times its flag. A liar can change the setting,
+/// and must not lift the bound on its own writes; and a member that has not applied the change yet
+/// must still take its leader's snapshot.
+const ACCOUNTABLE_QUOTA_FLAGS_MAX: u64 = 2;
+
+/// The largest quota that the setting can give a member whose flag says `flag_bytes`.
+pub fn quota_bytes_max(flag_bytes: u64, is_accountable: bool) -> u64 {
+    if is_accountable { flag_bytes.saturating_mul(ACCOUNTABLE_QUOTA_FLAGS_MAX) } else { u64::MAX }
+}
+
 /// When old revisions are compacted automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
@@ -74,6 +84,14 @@ impl StoredSetting<u64> {
     /// Reads a value of [`QUOTA_SETTING`].
     pub fn quota(value: &[u8]) -> Self {
         Self::parse(value, |text| text.parse().ok().filter(|bytes| *bytes > 0))
+    }
+
+    /// The quota of a member whose flag says `flag_bytes`.
+    pub fn in_force(self, flag_bytes: u64, is_accountable: bool) -> u64 {
+        match self {
+            Self::Set(bytes) => bytes.min(quota_bytes_max(flag_bytes, is_accountable)),
+            Self::Unset | Self::Unreadable => flag_bytes,
+        }
     }
 }
 

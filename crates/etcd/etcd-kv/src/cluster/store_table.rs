@@ -303,14 +303,14 @@ pub(crate) fn read(view: &dyn View) -> Result<Option<StoreTable>, Error> {
     parse(view.get(META, KEY)?)
 }
 
-/// Applies a change. One that no longer fits the table has no effect.
-pub(crate) fn apply(staged: &mut Staged, change: &StoreChange) -> Result<(), Error> {
+/// Applies a change, and returns whether it fits the table. Otherwise it has no effect.
+pub(crate) fn apply(staged: &mut Staged, change: &StoreChange) -> Result<bool, Error> {
     let found = parse(staged.get(META, KEY)?)?;
     let table = StoreTable::changed(found, change, |id| member_info::is_gone(staged, id))?;
-    if let Some(table) = table {
+    if let Some(table) = &table {
         staged.put(META, KEY, table.encode_to_vec());
     }
-    Ok(())
+    Ok(table.is_some())
 }
 
 /// Retires the store of a removed member.

@@ -13,11 +13,11 @@ use prost::{
 use quorate_etcd_proto::etcdserverpb::AlarmRequest;
 
 use super::{FeedBatch, FeedPosition};
-use crate::{ApplyOutput, Command, Committed, schema::TOKEN_ROWS};
+use crate::{ApplyOutput, Command, Committed, FEATURE_LEVEL_RECORDS, schema::TOKEN_ROWS};
 
 /// The capacity of a chunk, unless its first entry is larger.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The most bytes that an entry has beyond its command.
+/// The most bytes that an entry has beyond its command and its setting.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The protobuf keys of an entry in its batch, and of its fields.
@@ -25,6 +25,7 @@ const ENTRY_KEY: u8 = 0x1a;
 const NUMBER_KEYS: [u8; 3] = [0x08, 0x10, 0x18];
 const COMMAND_KEY: u8 = 0x22;
 const MARK_KEY: u8 = 0x2d;
+const SETTING_FIELD: u32 = 6;
 
 /// A member's part of the feed. It always follows the applied position, and keeps entries only once
 /// it is [started](Self::start).
@@ -36,7 +37,19 @@ pub struct FeedBuffer {
     chunks: VecDeque<Chunk>,
     capacity_bytes: usize,
     head: FeedPosition,
-    time_ms: u64,
+    /// The last index that has a time, and that time.
+    dated: (u64, u64),
+    last_self_dated: u64,
+    stores_founded: u64,
+}
+
+/// The facts in the envelope of an entry. They are the default for an entry without a command.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FeedSource {
+    /// Its proposal's random id.
+    pub id: u64,
+    /// Its leader's time, in Unix milliseconds.
+    pub time_ms: Option<u64>,
 }
 
 /// The entries between two positions. All indexes after `after` have the term of `last`.
@@ -44,7 +57,8 @@ pub struct FeedBuffer {
 struct Chunk {
     after: FeedPosition,
     last: FeedPosition,
-    time_ms: u64,
+    /// That of the buffer, as of `last`.
+    dated: (u64, u64),
     entries: Vec<u8>,
 }
 
@@ -55,7 +69,7 @@ pub struct FeedSlice {
     pub after: FeedPosition,
     /// The position that the next slice follows.
     pub last: FeedPosition,
-    /// When its last index was applied, in Unix milliseconds; 0 if it has none.
+    /// The time of its last index that has one, in Unix milliseconds; else 0.
     pub time_ms: u64,
     /// A [`FeedBatch`] without its positions.
     pub entries: Bytes,
@@ -82,8 +96,16 @@ impl FeedSlice {
 impl FeedBuffer {
     /// A buffer for a state at `head`. It holds `bytes_max`, or else one chunk.
     pub fn new(head: FeedPosition, bytes_max: usize) -> Self {
-        let chunks = VecDeque::new();
-        Self { bytes_max, is_started: false, chunks, capacity_bytes: 0, head, time_ms: 0 }
+        Self {
+            bytes_max,
+            is_started: false,
+            chunks: VecDeque::new(),
+            capacity_bytes: 0,
+            head,
+            dated: (0, 0),
+            last_self_dated: 0,
+            stores_founded: 0,
+        }
     }
 
     /// Keeps the entries from now on.
@@ -106,6 +128,16 @@ impl FeedBuffer {
         self.chunks.front().map_or(self.head, |chunk| chunk.after)
     }
 
+    /// The last index that has this member's time in place of its leader's; 0 if none has.
+    pub fn last_self_dated(&self) -> u64 {
+        self.last_self_dated
+    }
+
+    /// The index at which the stores of regions were bootstrapped, if it has recorded that entry.
+    pub fn stores_founded(&self) -> Option<u64> {
+        Some(self.stores_founded).filter(|index| *index > 0)
+    }
+
     /// The memory that it holds.
     pub fn capacity_bytes(&self) -> usize {
         self.capacity_bytes
@@ -123,21 +155,31 @@ impl FeedBuffer {
         (self.capacity_bytes, self.head) = (0, head);
     }
 
-    /// Records the entries that led to `output`, each with its proposal's random id.
+    /// Records the entries that led to `output`, and so to a state at the feature level `level`.
+    /// Those without their leader's time get `own_ms`, this member's.
     pub fn record<'a>(
         &mut self,
-        run: impl Iterator<Item = (Committed<'a>, u64)>,
+        run: impl Iterator<Item = (Committed<'a>, FeedSource)>,
         output: &ApplyOutput,
-        time_ms: u64,
+        level: u8,
+        own_ms: u64,
     ) {
-        self.time_ms = time_ms;
+        self.stores_founded = output.stores_founded.unwrap_or(self.stores_founded);
         let mut results = output.kinds.iter().zip(&output.replies).zip(&output.reached);
-        for (Committed { index, term, command, .. }, id) in run {
+        for (Committed { index, term, command, .. }, FeedSource { id, time_ms }) in run {
+            // Among leaders' times, Raft's own entries get none: a lagging member's would be later
+            // than those of the entries that follow.
+            if let Some(time_ms) = time_ms {
+                self.dated = (index, time_ms);
+            } else if command.is_some() || level < FEATURE_LEVEL_RECORDS {
+                self.dated = (index, own_ms);
+                self.last_self_dated = index;
+            }
             let unchanged = FeedPosition { index, term, ..self.head };
             let Some((command, ((kind, reply), &revision))) =
                 command.and_then(|command| Some((command, results.next()?)))
             else {
-                self.push(unchanged, None);
+                self.push(unchanged, None, &[]);
                 continue;
             };
             let is_same = revision == unchanged.revision;
@@ -146,15 +188,23 @@ impl FeedBuffer {
                 FeedPosition { index, term, revision, mark }
             };
             match kind.rows {
-                _ if reply.is_err() && is_same => self.push(unchanged, None),
-                Some(rows) if rows.archive.is_transferred() => self.push(marked(), Some(command)),
+                _ if reply.is_err() && is_same => self.push(unchanged, None, &[]),
+                Some(rows) if rows.archive.is_transferred() => {
+                    self.push(marked(), Some(command), &[])
+                }
                 // Release 0.5.0 passes the key for tokens on. Its members must agree with this one
                 // on every position, so an entry without effect stands in for the key.
                 Some(rows) if *rows == TOKEN_ROWS => {
-                    let read_alarms = Command::Alarm(AlarmRequest::default());
-                    self.push(marked(), Some(&read_alarms.encode()));
+                    self.push(marked(), Some(&read_alarms()), &[]);
                 }
-                Some(_) if is_same => self.push(unchanged, None),
+                Some(_) if is_same => {
+                    let mut setting = Vec::new();
+                    if let Some((_, change)) = output.settings.iter().find(|(at, _)| *at == index) {
+                        prost::encoding::message::encode(SETTING_FIELD, change, &mut setting);
+                    }
+                    let command = (!setting.is_empty()).then(read_alarms);
+                    self.push(unchanged, command.as_deref(), &setting);
+                }
                 // A base lacks the records on which the effect of any other command depends.
                 _ => self.skip_to(FeedPosition { index, term, revision, mark: 0 }),
             }
@@ -181,18 +231,22 @@ impl FeedBuffer {
         for chunk in self.chunks.range(first..) {
             let part = chunk.entries.get(std::mem::take(&mut skipped)..).unwrap_or_default();
             parts.push(part);
-            (length, last, time_ms) = (length + part.len(), chunk.last, chunk.time_ms);
+            (length, last) = (length + part.len(), chunk.last);
+            if chunk.dated.0 > after.index {
+                time_ms = chunk.dated.1;
+            }
             if length >= bytes {
                 break;
             }
         }
         let after = FeedPosition { mark: own.mark.max(after.mark), ..own };
-        last.mark = if length == 0 { after.mark } else { last.mark };
+        last.mark = if last.mark == 0 { after.mark } else { last.mark };
         Ok(FeedSlice { after, last, time_ms, entries: parts.concat().into() })
     }
 
-    fn push(&mut self, position: FeedPosition, command: Option<&[u8]>) {
-        let bytes = command.map_or(0, |command| command.len() + ENTRY_OVERHEAD_BYTES);
+    /// `setting` is the entry's encoded field, or empty.
+    fn push(&mut self, position: FeedPosition, command: Option<&[u8]>, setting: &[u8]) {
+        let bytes = command.map_or(0, |it| it.len() + setting.len() + ENTRY_OVERHEAD_BYTES);
         let fits = |chunk: &Chunk| {
             chunk.last.term == position.term
                 && chunk.entries.capacity() - chunk.entries.len() >= bytes
@@ -202,9 +256,9 @@ impl FeedBuffer {
         }
         self.head = position;
         let Some(chunk) = self.chunks.back_mut() else { return };
-        (chunk.last, chunk.time_ms) = (position, self.time_ms);
+        (chunk.last, chunk.dated) = (position, self.dated);
         if let Some(command) = command {
-            encode(position, self.time_ms, command, &mut chunk.entries);
+            encode(position, self.dated.1, command, setting, &mut chunk.entries);
         }
     }
 
@@ -224,7 +278,7 @@ impl FeedBuffer {
         {
             self.capacity_bytes -= oldest.entries.capacity() + size_of::<Chunk>();
         }
-        self.chunks.push_back(Chunk { after: self.head, last: self.head, time_ms: 0, entries });
+        self.chunks.push_back(Chunk { after: self.head, last: self.head, dated: (0, 0), entries });
     }
 }
 
@@ -243,13 +297,19 @@ impl Chunk {
     }
 }
 
-/// Appends an entry. Every field is written, so that [`peek`] finds each in its place.
-fn encode(position: FeedPosition, time_ms: u64, command: &[u8], out: &mut Vec<u8>) {
+/// A command without effect.
+fn read_alarms() -> Bytes {
+    Command::Alarm(AlarmRequest::default()).encode()
+}
+
+/// Appends an entry. Every number is written, so that [`peek`] finds each in its place.
+fn encode(position: FeedPosition, time_ms: u64, command: &[u8], setting: &[u8], out: &mut Vec<u8>) {
     let numbers = [position.index, time_ms, position.revision.cast_unsigned()];
     let command_bytes = command.len() as u64;
     let varints = numbers.into_iter().chain([command_bytes]).map(|it| 1 + encoded_len_varint(it));
     out.put_u8(ENTRY_KEY);
-    encode_varint((varints.sum::<usize>() + command.len() + 1 + size_of::<u32>()) as u64, out);
+    let rest_bytes = command.len() + setting.len() + 1 + size_of::<u32>();
+    encode_varint((varints.sum::<usize>() + rest_bytes) as u64, out);
     for (key, number) in NUMBER_KEYS.into_iter().zip(numbers) {
         out.put_u8(key);
         encode_varint(number, out);
@@ -257,6 +317,9 @@ fn encode(position: FeedPosition, time_ms: u64, command: &[u8], out: &mut Vec<u8
     out.put_u8(COMMAND_KEY);
     encode_varint(command_bytes, out);
     out.extend_from_slice(command);
+    if !setting.is_empty() {
+        out.extend_from_slice(setting);
+    }
     out.put_u8(MARK_KEY);
     out.put_u32_le(position.mark);
 }

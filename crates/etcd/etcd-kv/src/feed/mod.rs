@@ -3,6 +3,7 @@
 //! A consumer begins with a base, which is a backup at a known log index, and applies the entries
 //! after it. An entry is a command that succeeded and concerns keys, compactions, leases, alarms,
 //! users or roles. Applied in order, each succeeds again and leads to its recorded revision.
+//! A change of a setting that backups carry is an entry too.
 //!
 //! [`FeedBuffer`] keeps a member's newest entries. Format: `docs/formats/archive.md`.
 
@@ -13,8 +14,8 @@ mod tests;
 use bytes::Bytes;
 use prost::{Enumeration, Message};
 
-pub use self::buffer::{FeedBuffer, FeedMiss, FeedSlice};
-use crate::Reader;
+pub use self::buffer::{FeedBuffer, FeedMiss, FeedSlice, FeedSource};
+use crate::{Reader, SettingChange};
 
 /// The gRPC method that answers a [`FeedRequest`] with a [`FeedReply`].
 pub const FEED_READ_PATH: &str = "/quorate.Feed/Read";
@@ -56,7 +57,8 @@ pub struct FeedEntry {
     /// Its index in the source's log.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// When the member that recorded it applied it, in Unix milliseconds.
+    /// When its leader appended it, in Unix milliseconds. Below feature level 8, when the member
+    /// that recorded it applied it.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
     /// The revision after it.
@@ -69,6 +71,10 @@ pub struct FeedEntry {
     /// the same data reach the same indexes, terms and revisions, but with other marks.
     #[prost(fixed32, tag = "5")]
     pub mark: u32,
+    /// A changed setting. The command then has no effect, and the mark is that of the position
+    /// before, so standbys and earlier releases see no change.
+    #[prost(message, optional, tag = "6")]
+    pub setting: Option<SettingChange>,
 }
 
 /// All changes between two positions. An index without an entry changed nothing.

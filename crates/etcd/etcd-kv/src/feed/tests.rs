@@ -10,6 +10,7 @@ struct Member {
     store: Store,
     buffer: FeedBuffer,
     first_id: u64,
+    leader_ms: Option<u64>,
 }
 
 impl Member {
@@ -17,7 +18,7 @@ impl Member {
         let store = Store::open(Box::new(MemoryEngine::new())).unwrap();
         let mut buffer = FeedBuffer::new(FeedPosition::of(&store.reader()), bytes_max);
         buffer.start();
-        Self { store, buffer, first_id }
+        Self { store, buffer, first_id, leader_ms: None }
     }
 
     fn apply(&mut self, term: u64, commands: &[Option<Command>]) -> FeedPosition {
@@ -32,7 +33,12 @@ impl Member {
             })
             .collect();
         let output = self.store.apply(&run, Durability::Relaxed).unwrap();
-        self.buffer.record(run.iter().map(|it| (*it, self.first_id + it.index)), &output, 7);
+        let source = |it: &Committed<'_>| FeedSource {
+            id: self.first_id + it.index,
+            time_ms: it.command.and(self.leader_ms),
+        };
+        let entries = run.iter().map(|it| (*it, source(it)));
+        self.buffer.record(entries, &output, self.store.feature_level(), 7);
         self.buffer.head()
     }
 }
@@ -57,6 +63,7 @@ fn feed_has_the_successful_changes_with_their_revisions() {
         revision,
         command: command.encode(),
         mark,
+        setting: None,
     };
     let entries = vec![entry(2, 1, grant, 3), entry(4, 2, put(9, 1), 5)];
     assert_eq!(batch, FeedBatch { after: start, last: head, entries });
@@ -157,4 +164,50 @@ fn full_feed_buffer_drops_its_oldest_entries() {
     assert!(member.buffer.capacity_bytes() <= 256 << 10);
     assert_eq!(member.buffer.read(positions[30], 1), Err(FeedMiss::Gone));
     assert!(member.buffer.read(positions[34], 1).is_ok());
+}
+
+#[test]
+fn entry_has_its_leaders_time_and_an_empty_one_has_none() {
+    let mut member = Member::new(1 << 20, 0);
+    let start = member.buffer.head();
+    member.apply(1, &[Some(Command::RaiseLevel(crate::FEATURE_LEVEL_RECORDS)), Some(put(0, 1))]);
+    member.leader_ms = Some(5);
+    let dated = member.apply(1, &[Some(put(0, 1))]);
+    member.apply(2, &[None]);
+    let read = |after| member.buffer.read(after, usize::MAX).unwrap();
+    assert_eq!([read(start).time_ms, read(dated).time_ms], [5, 0]);
+    let entries = read(start).into_batch().unwrap().entries;
+    assert_eq!(entries.iter().map(|it| it.time_ms).collect::<Vec<_>>(), [7, 5]);
+    assert_eq!(member.buffer.last_self_dated(), 2);
+}
+
+#[test]
+fn feed_has_the_settings_that_return_at_the_positions_of_earlier_releases() {
+    let change =
+        |name: &str, version| SettingChange { name: name.into(), version, value: "9".into() };
+    let mut member = Member::new(1 << 20, 0);
+    let start = member.apply(1, &[Some(put(0, 1))]);
+    let quota = change(crate::QUOTA_SETTING, 0);
+    let changes = [change(crate::ARCHIVE_SETTING, 0), change(&quota.name, 4), quota.clone()];
+    let head = member.apply(1, &changes.map(|it| Some(Command::Setting(it))));
+    assert_eq!(head, FeedPosition { index: 4, ..start });
+    let last = member.apply(1, &[Some(put(0, 1))]);
+    let entries = member.buffer.read(start, usize::MAX).unwrap().into_batch().unwrap().entries;
+    let found: Vec<_> = entries.iter().map(|it| (it.index, it.mark, it.setting.clone())).collect();
+    assert_eq!(found, [(4, start.mark, Some(quota)), (5, last.mark, None)]);
+    assert_eq!(entries[0].command, Command::Alarm(pb::AlarmRequest::default()).encode());
+    assert_eq!(member.buffer.read(head, usize::MAX).unwrap().after, head);
+}
+
+#[test]
+fn buffer_knows_the_entry_that_bootstraps_the_stores() {
+    let founding = crate::StoreFounding { cluster_id: 1, nonce: 1, members: vec![1] };
+    let change = Some(crate::StoreChange::Found(founding));
+    let found = Some(Command::Stores(crate::StoreCommand { change }));
+    let mut member = Member::new(1 << 20, 0);
+    member.apply(1, &[None]);
+    assert_eq!(member.buffer.stores_founded(), None);
+    member.apply(1, &[found.clone(), found]);
+    member.apply(1, &[None]);
+    assert_eq!(member.buffer.stores_founded(), Some(2));
 }

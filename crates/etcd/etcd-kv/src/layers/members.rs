@@ -6,7 +6,7 @@ use super::{Applier, Applying};
 use crate::{
     Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, StorageSettings,
     apply::run::Run,
-    cluster::{feature_level, member, member_info, settings, store_table},
+    cluster::{feature_level, member, member_info, setting_declarations, settings, store_table},
 };
 
 /// Applies the commands about the cluster itself. None is ever refused here.
@@ -27,8 +27,11 @@ impl<Next: Applier> Applier for Members<Next> {
                 }
             }
             Command::Stores(command) => {
-                if let Some(change) = &command.change {
-                    store_table::apply(staged, change)?;
+                if let Some(change) = &command.change
+                    && store_table::apply(staged, change)?
+                    && matches!(change, crate::StoreChange::Found(_))
+                {
+                    output.stores_founded = Some(state.applied.index + 1);
                 }
             }
             Command::Accountable(change) => {
@@ -36,7 +39,10 @@ impl<Next: Applier> Applier for Members<Next> {
             }
             Command::RaiseLevel(level) => feature_level::raise(staged, level)?,
             Command::Setting(change) => {
-                settings::apply(staged, &change)?;
+                let apply = if cx.layers.is_replaying { settings::load } else { settings::apply };
+                if apply(staged, &change)? && setting_declarations::returns(&change.name) {
+                    output.settings.push((state.applied.index + 1, change));
+                }
                 cx.layers.storage = StorageSettings::load(&*staged)?;
                 cx.layers.restore = crate::UnfinishedRestore::load(&*staged)?;
             }
@@ -78,6 +84,16 @@ impl Reader {
     /// [`ReadError::Store`] only.
     pub fn store_table(&self) -> Result<Option<crate::StoreTable>, ReadError> {
         Ok(store_table::read(&**self.view())?)
+    }
+
+    /// Whether the cluster has regions: its stores are bootstrapped, or a restore has yet to load
+    /// them.
+    ///
+    /// # Errors
+    /// [`Error::Engine`](crate::Error::Engine), [`Error::Malformed`](crate::Error::Malformed).
+    pub fn has_regions(&self) -> Result<bool, crate::Error> {
+        Ok(self.unfinished_restore().loader.is_some()
+            || store_table::read(&**self.view())?.is_some())
     }
 
     /// The records of accountable mode.

@@ -420,7 +420,24 @@ impl Loader {
         let name = crate::cluster::timeline::RESTORED_SETTING.to_owned();
         let value = timeline.encode_to_vec().into();
         let change = crate::SettingChange { name, version: 0, value };
-        crate::cluster::settings::apply(&mut self.staged, &change)
+        crate::cluster::settings::apply(&mut self.staged, &change).map(drop)
+    }
+
+    /// Loads one of [`Reader::returning_settings`]. Any other is ignored.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn load_setting(&mut self, saved: &crate::SettingChange) -> Result<(), Error> {
+        crate::cluster::settings::load(&mut self.staged, saved).map(drop)
+    }
+
+    /// Makes the loaded settings those of a new cluster at this feature level. Returns the names of
+    /// those that it cannot have.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn keep_settings(&mut self, level: u8) -> Result<Vec<&'static str>, Error> {
+        crate::cluster::settings::begin_cluster(&mut self.staged, level)
     }
 
     /// Leaves the steps that the new cluster must take before it serves clients.

@@ -418,6 +418,7 @@ impl KvMachine {
         let hindrance = Hindrance { is_stalled: reader.is_incomplete(), ..Hindrance::default() };
         shared.damage.is_stalled.store(reader.is_incomplete(), Relaxed);
         *shared.damage.member_infos.lock() = reader.member_infos().unwrap_or_default();
+        shared.date_entries_at(store.feature_level());
         Self {
             shared,
             store,
@@ -520,6 +521,7 @@ impl KvMachine {
         let level = self.store.feature_level();
         if self.shared.state.level.swap(level, Relaxed) < level {
             self.shared.host.require_command_version(level);
+            self.shared.date_entries_at(level);
         }
         self.shared.state.sizes.is_in_tables.store(self.store.file_compaction().is_some(), Relaxed);
         self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());

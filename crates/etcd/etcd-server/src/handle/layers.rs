@@ -36,7 +36,7 @@ impl Handle {
     /// The member's newest changes. An accountable member offers none, since it applies entries
     /// before they are certified.
     pub fn feed(&self) -> Option<&Feed> {
-        (!self.0.config.is_accountable).then_some(&self.0.feed)
+        (!self.0.config.is_accountable).then_some(&*self.0.feed)
     }
 
     pub(super) fn admit_command(&self, command: &Command) -> Result<(), ServerError> {

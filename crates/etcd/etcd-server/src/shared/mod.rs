@@ -112,7 +112,7 @@ pub(crate) struct Shared {
     pub(crate) hashes_compared: AtomicU64,
     pub(crate) watches: Arc<Watches>,
     pub(crate) views: Arc<OpenViews>,
-    pub(crate) feed: quorate_etcd_api::feed::Feed,
+    pub(crate) feed: Arc<quorate_etcd_api::feed::Feed>,
     pub(crate) standby_seen: standby_seen::StandbySeen,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) lease_holdings: Holdings,
@@ -245,6 +245,16 @@ impl Shared {
         (has_level && command.has_author()).then(|| self.feed.wall_ms())
     }
 
+    /// Has this member put its time into the entries that it appends, if every member at this
+    /// feature level reads them. An accountable cluster has no archive to date, and its receipts
+    /// stay readable by the tools of earlier releases.
+    pub(crate) fn date_entries_at(&self, level: u8) {
+        let is_wanted = !self.config.is_accountable && !self.makes(Bug::ArchiveTimesInferred);
+        if level >= quorate_etcd_kv::FEATURE_LEVEL_RECORDS && is_wanted {
+            self.host.date_entries(Box::new(FeedTime(Arc::clone(&self.feed))));
+        }
+    }
+
     /// Whether the cluster's feature level allows a command. The level never falls, so this
     /// member's state is enough to tell.
     fn has_level_for(&self, command: &Command) -> bool {
@@ -271,6 +281,16 @@ impl Shared {
     /// How long a request may take (etcd: `ReqTimeout`).
     pub(crate) fn request_timeout(&self) -> Duration {
         self.host.config.request_timeout
+    }
+}
+
+/// The feed's wall clock, which a simulator replaces.
+#[derive(Debug)]
+struct FeedTime(Arc<quorate_etcd_api::feed::Feed>);
+
+impl quorate_host::EntryClock for FeedTime {
+    fn wall_ms(&self) -> u64 {
+        self.0.wall_ms()
     }
 }
 

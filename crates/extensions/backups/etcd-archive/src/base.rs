@@ -9,7 +9,7 @@ use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Reader, feed::FeedPosition};
 
 use crate::{
     BaseName, Error, names,
-    object::{self, Head, Object},
+    object::{self, Head, NO_REGIONS, Object},
 };
 
 /// The parts that are read ahead, 4 TiB. It bounds the memory for a manifest that claims more.
@@ -29,6 +29,7 @@ pub fn write_base(
     let last = FeedPosition { mark, ..FeedPosition::of(&reader) };
     let name = BaseName { index: last.index, time_ms, revision: last.revision };
     let hash = reader.hash_kv(0)?.hash;
+    let regions_from = Some(if reader.has_regions()? { 0 } else { NO_REGIONS });
     let compresses = reader.feature_level()? >= FEATURE_LEVEL_PROMISES;
     let store = if compresses { object::put_compressed } else { object::put };
     let mut parts = 0;
@@ -44,7 +45,8 @@ pub fn write_base(
         let _ = (0..parts).try_for_each(|number| target.delete(&name.part(history, number)));
         return Err(error);
     }
-    let head = Head { name: name.manifest(history), last, parts, hash, ..Head::default() };
+    let head =
+        Head { name: name.manifest(history), last, parts, hash, regions_from, ..Head::default() };
     Ok((name, size_bytes + object::put(target, None, head, &[])?))
 }
 

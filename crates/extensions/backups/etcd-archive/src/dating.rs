@@ -1,10 +1,17 @@
 //! The times that a member's feed does not tell truthfully, and their records in the archive.
 //!
-//! The feed dates a change when the member applies it. That is the time of its commit only while
+//! From feature level 8 on, an entry has the time at which its leader appended it. That is true on
+//! every member, however late it applies the entry. Times are then unknown only where a leader's
+//! clock jumped, or where the times in a segment run backwards.
+//!
+//! An older entry is dated when the member applies it. That is the time of its commit only while
 //! the member keeps up with its leader. After a start, a change of leader or a read barrier that
-//! times out it is just an upper bound, until the member has caught up.
+//! times out it is just an upper bound, until the member has caught up: the entry is *late*.
 
-use std::{collections::VecDeque, fmt};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    fmt,
+};
 
 use bytes::Bytes;
 use prost::Message;
@@ -25,8 +32,12 @@ pub struct DatingReading {
     pub term: u64,
     /// The leader that it knows.
     pub leader: Option<u64>,
+    /// Whether it is that leader.
+    pub leads: bool,
     /// The index of its feed's head.
     pub index: u64,
+    /// Once leaders date their entries, the last index that has this member's time instead.
+    pub last_self_dated: Option<u64>,
     /// The wall clock, in Unix milliseconds.
     pub wall_ms: u64,
     /// The monotonic clock, in milliseconds.
@@ -45,12 +56,14 @@ pub struct Dating {
     late: VecDeque<(u64, u64)>,
     /// The wall clock's last step forward, unless it was set back since.
     jump: Option<Undated>,
+    /// The entries between the last step forward that was taken back, and its return.
+    future: Option<(u64, u64)>,
 }
 
 /// The record of times at which the state is not known. Its name is all that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Undated {
-    /// The entries above `after`, up to this index, were applied late. If the two are equal, the
+    /// The entries above `after`, up to this index, have wrong times. If the two are equal, the
     /// clock jumped instead.
     pub(crate) last: u64,
     pub(crate) after: u64,
@@ -74,7 +87,8 @@ impl Dating {
     pub fn needs_barrier(&self, committed: u64) -> bool {
         let due_ms = self.confirmed.steady_ms.saturating_add(BARRIER_PERIOD_MS);
         let is_due = self.last.is_some_and(|now| now.steady_ms >= due_ms);
-        self.is_late() || (is_due && committed > self.confirmed.index)
+        let dates_entries = self.last.is_none_or(|now| now.last_self_dated.is_none());
+        dates_entries && (self.is_late() || (is_due && committed > self.confirmed.index))
     }
 
     /// Takes note that a read barrier timed out: the member's link or its disk is slow. The entries
@@ -94,12 +108,16 @@ impl Dating {
             return;
         }
         if now.wall_ms > expected_ms {
+            if now.last_self_dated.is_some() && !last.leads && !now.leads {
+                // No entry has a time of this clock.
+                return;
+            }
             let until_ms = last.wall_ms + (now.wall_ms - expected_ms);
             let after = last.index;
             let from_ms = last.wall_ms;
             self.jump = Some(Undated { last: after, after, from_ms, until_ms });
         } else if let Some(jump) = self.jump.take() {
-            // The entries in between are dated in the future.
+            self.future = Some((jump.after, now.index));
             self.distrust_after(jump.after);
         }
     }
@@ -132,18 +150,19 @@ impl Dating {
         entries: &Bytes,
     ) -> Result<(), Error> {
         let open = self.late_after.map(|after| (after, u64::MAX));
-        let mut late: Vec<_> = self.late.iter().copied().chain(open).collect();
+        let last_own = self.last.and_then(|now| now.last_self_dated).unwrap_or(u64::MAX);
+        let own =
+            self.late.iter().copied().chain(open).map(|(after, last)| (after, last.min(last_own)));
+        let mut late: Vec<_> = own.chain(self.future).collect();
         late.retain(|&(after, last)| after.max(segment.after) < last.min(segment.last));
-        let batch = if late.is_empty() {
-            Ok(FeedBatch::default())
-        } else {
-            FeedBatch::decode(entries.clone())
-        };
+        let batch = FeedBatch::decode(entries.clone());
         let batch = batch.map_err(|error| Error::Origin(format!("read the feed: {error}")))?;
         let late =
             late.iter().filter_map(|span| of_late(*span, before_ms, segment, &batch.entries));
         let jump = self.jump.and_then(|jump| of_jump(jump, before_ms, segment));
-        for record in late.chain(jump).filter(|it| it.from_ms < it.until_ms) {
+        let disorder = of_disorder(before_ms, segment, &batch.entries);
+        let records = late.chain(jump).chain(disorder).filter(|it| it.from_ms < it.until_ms);
+        for record in records.collect::<BTreeSet<_>>() {
             target.put(&format!("{}{record}", folder(history)), Bytes::from_static(b"1\n"))?;
         }
         Ok(())
@@ -151,8 +170,11 @@ impl Dating {
 }
 
 impl DatingReading {
+    /// The rise to leaders' times counts as a change, since no barrier vouches for the few entries
+    /// without one that may still follow.
     fn has_role_of(self, other: Self) -> bool {
-        (self.term, self.leader) == (other.term, other.leader)
+        let role = |it: Self| (it.term, it.leader, it.last_self_dated.is_some());
+        role(self) == role(other)
     }
 }
 
@@ -174,6 +196,22 @@ fn of_late(
         return Some(Undated { last: segment.last, after, from_ms, until_ms });
     }
     Some(Undated { last: late.last()?.index, after, from_ms, until_ms: applied_ms? })
+}
+
+/// The record of a whole segment whose times run backwards: a leader's clock was set back, or is
+/// behind its predecessor's. A restore stops at the first entry that is later than its goal, and
+/// would miss the earlier ones behind it.
+fn of_disorder(before_ms: u64, segment: SegmentName, entries: &[FeedEntry]) -> Option<Undated> {
+    let SegmentName { last, after, until_ms, .. } = segment;
+    let times = || entries.iter().map(|it| it.time_ms).chain([until_ms]);
+    let mut latest_ms = before_ms;
+    let runs_backwards = times().any(|time_ms| {
+        latest_ms = latest_ms.max(time_ms);
+        latest_ms - time_ms > CLOCK_SKEW_MS_MAX
+    });
+    let from_ms = times().fold(before_ms, u64::min);
+    let record = Undated { last, after, from_ms, until_ms: times().max()? };
+    (runs_backwards && !entries.is_empty()).then_some(record)
 }
 
 /// The record of a jump, if this is the segment whose times span it.
@@ -246,6 +284,14 @@ mod tests {
         assert!(!dating.needs_barrier(6));
         dating.observe(at(10 + BARRIER_PERIOD_MS));
         assert!(dating.needs_barrier(6) && !dating.needs_barrier(5));
+    }
+
+    #[test]
+    fn rise_to_leaders_times_ends_the_barriers_and_the_trust_in_own_times() {
+        let mut dating = Dating::default();
+        dating.observe(reading(1, 5));
+        dating.observe(DatingReading { last_self_dated: Some(6), ..reading(1, 6) });
+        assert!(dating.is_late() && !dating.needs_barrier(9));
     }
 
     #[test]

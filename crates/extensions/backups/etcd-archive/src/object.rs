@@ -22,6 +22,9 @@ const OVERHEAD_BYTES: usize = 16 << 10;
 /// The default level of zstd takes three times the CPU time, and leaves changes no smaller.
 const COMPRESSION_LEVEL: i32 = 1;
 
+/// The [`Head::regions_from`] of a cluster without regions.
+pub(crate) const NO_REGIONS: u64 = u64::MAX;
+
 /// The description of an object. Each kind uses some of the fields.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Head {
@@ -46,6 +49,10 @@ pub(crate) struct Head {
     /// A base's `HashKV`.
     #[prost(fixed32, tag = "7")]
     pub(crate) hash: u32,
+    /// In a segment and a manifest, an index from which on the cluster had regions. It is the
+    /// first, if that lies in the segment, and [`NO_REGIONS`] without any. Release 0.5.0 omits it.
+    #[prost(uint64, optional, tag = "14")]
+    pub(crate) regions_from: Option<u64>,
     /// The size of a compressed body once it is expanded; 0 if it is not compressed.
     #[prost(uint64, tag = "15")]
     pub(crate) expanded_bytes: u64,

@@ -145,6 +145,20 @@ impl<'a> Restore<'a> {
         self.undated.clone()
     }
 
+    /// Whether the cluster had regions at the restore point. `None` if the archive does not say: a
+    /// release up to 0.5.0 wrote that part, or it is damaged, which the restore reports.
+    pub fn had_regions(&self) -> Result<Option<bool>, Error> {
+        let RestorePoint { history, index, .. } = &self.point;
+        let Some(base) = self.base() else { return Ok(None) };
+        let mut chain = self.archive.catalog.chain(base.index);
+        let segment = chain.find(|it| it.last >= *index).filter(|_| *index > base.index);
+        let name = segment.map_or_else(|| base.manifest(history), |it| it.object(history));
+        match Object::get(self.archive.target, &name) {
+            Err(error) if error.is_damage() => Ok(None),
+            object => Ok(object?.head.regions_from.map(|first| first <= *index)),
+        }
+    }
+
     /// Fills `file` with the newest intact base before the restore point, as a plain backup.
     pub fn download(&mut self, mut file: &File) -> Result<BaseName, Error> {
         self.download_into(&mut file, |file| file.set_len(0).and_then(|()| file.rewind()))
@@ -298,6 +312,11 @@ fn is_compaction(entry: &FeedEntry) -> bool {
     }
 }
 
+/// The encoded command that has the effect of an entry.
+fn command_of(entry: &FeedEntry) -> bytes::Bytes {
+    entry.setting.clone().map_or_else(|| entry.command.clone(), |it| Command::Setting(it).encode())
+}
+
 /// Applies entries under the store's own indexes. Checkpoints of leases are left out, so that each
 /// lease has its whole time to live, as after any restore.
 fn apply(
@@ -309,8 +328,9 @@ fn apply(
     while !entries.is_empty() {
         let Applied { index, term } = store.applied();
         let mut revision = store.revision();
+        let commands: Vec<_> = entries.iter().copied().map(command_of).collect();
         let run: Vec<_> = (index + 1..)
-            .zip(entries.iter().map(|entry| &entry.command))
+            .zip(&commands)
             .map(|(index, it)| Committed { index, term, command: Some(it), reply_bytes_max: 0 })
             .collect();
         let output = store.replay(&run)?;

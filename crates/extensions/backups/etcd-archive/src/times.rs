@@ -80,7 +80,7 @@ impl RestorableTimes {
         self.choose(0..self.steps.len(), time_ms).map(|(_, step)| step)
     }
 
-    /// The times between which a point lies, if it was dated by late entries. They are equal for
+    /// The times between which a point lies, if its entries have wrong times. They are equal for
     /// the state before such entries.
     pub(crate) fn bounds_of(&self, point: Point) -> Option<RangeInclusive<u64>> {
         let has_it = |it: &&Undated| {

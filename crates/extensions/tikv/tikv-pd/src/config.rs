@@ -86,6 +86,8 @@ pub struct PdConfig {
     pub is_member: bool,
     /// The settings whose flags were given.
     pub given_flags: BTreeSet<SettingName>,
+    /// The settings and rules that a restore has brought. They take the place of the defaults.
+    pub restored: crate::SavedSettings,
 }
 
 impl PdConfig {
@@ -112,11 +114,16 @@ impl PdConfig {
             capacity_bytes: None,
             is_member: true,
             given_flags: BTreeSet::new(),
+            restored: crate::SavedSettings::default(),
         }
     }
 
     /// This store's own value of a setting.
     pub(crate) fn flag(&self, name: SettingName) -> u64 {
+        if let Some(value) = self.restored.value(name).filter(|_| !self.given_flags.contains(&name))
+        {
+            return value;
+        }
         let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
         match name {
             SettingName::Replicas => self.replicas as u64,

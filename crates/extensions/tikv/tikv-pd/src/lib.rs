@@ -18,6 +18,7 @@ pub mod codes;
 mod config;
 mod error;
 mod rights;
+mod saved_settings;
 mod service;
 mod shares;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub use rights::{
     ABOVE_RATE, ClientRights, Duty, KeyRanges, KeyRight, RateLimit, RoleGrants, StoreAccess,
     key_refusal, shown_key,
 };
+pub use saved_settings::SavedSettings;
 pub use service::bounds::{ROUNDED_PEER, round_bound, rounded_region};
 pub use service::routes::{ROUTES, RouteSpec};
 pub use service::{

@@ -38,6 +38,11 @@ fn request(entry: &Entry, own_commands: bool) -> anyhow::Result<Value> {
     })
 }
 
+/// The time at which the leader appended a request, from feature level 8 on.
+fn time_ms(entry: &Entry) -> Option<u64> {
+    Envelope::open(&entry.payload).ok().filter(|_| entry.meta.kind == EntryKind::Normal)?.time_ms
+}
+
 /// The JSON line of a committed entry, with the fields in their documented order.
 pub(super) fn request_line(
     index: Index,
@@ -75,7 +80,10 @@ pub(super) fn print(
         let request =
             request(entry, true).unwrap_or_else(|error| Value::from(format!("{error:#}")));
         if json {
-            let line = json!({"index": index.0, "term": term, "kind": kind(entry), "bytes": bytes, "request": request});
+            let mut line = json!({"index": index.0, "term": term, "kind": kind(entry), "bytes": bytes, "request": request});
+            if let Some((fields, time_ms)) = line.as_object_mut().zip(time_ms(entry)) {
+                fields.insert("time_ms".to_owned(), time_ms.into());
+            }
             writeln!(out, "{line}")?;
         } else {
             let text = if request.is_null() { String::new() } else { request.to_string() };

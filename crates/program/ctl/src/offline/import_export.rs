@@ -186,7 +186,10 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
             path.exists(),
             "there is no file or directory {shown}; a running etcd is given by its URL, as http://HOST:2379"
         );
-        Source::File(member.open(path)?)
+        let database = member.open(path)?;
+        let target = super::shortfall::RestoreTarget::default();
+        super::restore::warn(target.without_regions(database.had_regions(), false)?);
+        Source::File(database)
     };
     let data_dir = member.data_dir();
     let load = |engine| source.load(engine);

@@ -7,6 +7,7 @@ pub(crate) mod bft;
 pub mod import_export;
 mod inspect;
 pub mod restore;
+mod shortfall;
 
 use std::{
     ffi::OsString,

@@ -26,12 +26,14 @@ use quorate_etcd_disk::{
     identity::initial_identity,
 };
 use quorate_etcd_kv::{
-    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_RESTORE_GATE,
-    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, Store, Timeline,
+    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY,
+    FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, Store, StoredSetting,
+    Timeline,
     auth::{AuthChange, AuthStore},
     transfer::Loader,
 };
 
+use super::shortfall::RestoreTarget;
 use crate::{
     args::bad_arguments,
     backup_keys::DecryptionArgs,
@@ -106,6 +108,8 @@ pub struct RestoreArgs {
     /// The member id that the configured peer certificate binds.
     #[arg(skip)]
     certified_id: Option<u64>,
+    #[arg(skip)]
+    target: RestoreTarget,
     /// Implied whenever --bump-revision is above 0
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -170,6 +174,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let member = args.new_member()?;
     tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
     let database = args.member.open(file)?;
+    args.check_without_regions(database.had_regions(), false)?;
     let timeline = Timeline::after(database.provenance().timeline.as_ref());
     Ok(args.make_member(file, member, timeline, |engine| super::load(&database, engine))?)
 }
@@ -215,6 +220,7 @@ impl RestoreArgs {
     /// Takes the place of the flags that a server reads from its configuration file. An
     /// `--initial-cluster` prevails: a server ignores its own once the directory exists.
     pub fn configure(&mut self, file: ConfiguredMember) {
+        self.target = RestoreTarget::of(&file);
         let peers = file.initial_cluster.iter();
         let peers = listed(
             peers.flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}"))),
@@ -259,6 +265,30 @@ impl RestoreArgs {
     /// The file of `--description`.
     pub fn description_file(&self) -> Option<&Path> {
         self.described.description.as_deref()
+    }
+
+    /// Warns of a restore that brings no regions although the backup's cluster `had_regions`. It
+    /// refuses one for a member with a store, unless the operator `skips` them.
+    pub fn check_without_regions(
+        &self,
+        had_regions: Option<bool>,
+        skips: bool,
+    ) -> anyhow::Result<()> {
+        warn(self.target.without_regions(had_regions, skips)?);
+        Ok(())
+    }
+
+    fn warn_of_quota(&self, loaded: Store) -> anyhow::Result<Store> {
+        let has_settings =
+            !self.is_for_bft() && self.member.feature_level() >= FEATURE_LEVEL_PROMISES;
+        let stored = if has_settings {
+            loaded.reader().storage_settings().quota
+        } else {
+            StoredSetting::Unset
+        };
+        let is_accountable = self.consensus == "accountable";
+        warn(self.target.beyond_quota(loaded.size()?.in_use, stored, is_accountable));
+        Ok(loaded)
     }
 
     /// Whether the new cluster runs `--consensus bft`.
@@ -392,6 +422,7 @@ impl RestoreArgs {
         let load = |engine| self.with_timeline(load(engine)?, timeline);
         let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
         let load = |engine| self.check_level_for_tikv_auth(self.with_description(load(engine)?)?);
+        let load = |engine| self.warn_of_quota(load(engine)?);
         if self.is_for_bft() {
             let revision =
                 (super::bft::directories()?.restore)(&data_dir, bump_revisions, Box::new(load))?;
@@ -423,6 +454,12 @@ impl RestoreArgs {
         }
         tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
         Ok(())
+    }
+}
+
+pub(super) fn warn(warning: Option<impl std::fmt::Display>) {
+    if let Some(warning) = warning {
+        output::complain(format_args!("Warning: {warning}"));
     }
 }
 

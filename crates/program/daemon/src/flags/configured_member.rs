@@ -38,6 +38,8 @@ pub fn configured_member(path: &Path) -> Result<ConfiguredMember, String> {
             .and_then(|it| it.1),
         consensus: draft.consensus.mode.name(),
         has_store: draft.extensions.features().has(quorate_duties::Feature::Regions),
+        quota_flag_bytes: Some(u64::try_from(draft.quota_backend_bytes).unwrap_or(u64::MAX))
+            .filter(|bytes| *bytes > 0),
         backup_places: draft.extensions.backup_places(),
         name: draft.name,
     })

@@ -79,6 +79,12 @@ impl Clock {
     }
 }
 
+/// The wall clock that a leader puts into its entries.
+pub trait EntryClock: std::fmt::Debug + Send + Sync {
+    /// The time in Unix milliseconds.
+    fn wall_ms(&self) -> u64;
+}
+
 /// The system's wall clock, as the time since 1970; zero if the clock is set earlier. It may jump,
 /// and a simulator does not control it.
 pub fn wall_clock() -> Duration {

@@ -22,7 +22,7 @@ use quorate_raft::{GroupId, NodeId};
 use quorate_vfs::Vfs;
 
 pub use self::{
-    clock::{Clock, milliseconds, nanoseconds, wall_clock, wall_clock_ms},
+    clock::{Clock, EntryClock, milliseconds, nanoseconds, wall_clock, wall_clock_ms},
     idleness::{IDLE_PAUSE, Idleness},
     log_throttle::WarningThrottle,
     observer::{Activity, NoObserver, Observed, Observer},

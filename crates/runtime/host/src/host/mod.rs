@@ -69,6 +69,7 @@ pub struct Host {
     pub vfs: Arc<dyn Vfs>,
     /// Its clock.
     pub clock: Clock,
+    pub(crate) entry_clock: OnceLock<Box<dyn crate::env::EntryClock>>,
     /// Runs background jobs.
     pub jobs: Arc<dyn Jobs>,
     /// The yield points.
@@ -96,6 +97,13 @@ impl Host {
     /// The replica of `group`, if it is on this process.
     pub fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
         self.replicas.get(group)
+    }
+
+    /// From now on, puts the time of `clock` into each command that this process appends as the
+    /// leader of the system group. Every member must be able to read such entries. The first clock
+    /// stays.
+    pub fn date_entries(&self, clock: Box<dyn crate::env::EntryClock>) {
+        self.entry_clock.get_or_init(|| clock);
     }
 
     /// Whether this directory has the tombstone of `group`.

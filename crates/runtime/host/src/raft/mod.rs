@@ -332,6 +332,11 @@ impl RaftLoop {
         if self.end_at.is_some() {
             self.transfer_leaderships(now);
         }
+        if let Some(clock) = self.host.entry_clock.get()
+            && self.node.has_proposals_to_append(SYSTEM_GROUP)
+        {
+            self.node.date_entries(SYSTEM_GROUP, clock.wall_ms());
+        }
         // Each group appends or forwards its queued proposals here, as one batch.
         self.node.finish(now, &mut self.log, &mut self.effects);
         Ok(())

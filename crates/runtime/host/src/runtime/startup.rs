@@ -163,6 +163,7 @@ impl HostBuilder {
             stopwatches,
             blocking: BlockingQueue::default(),
             replicas: Replicas::new(logs.keys().copied(), removed),
+            entry_clock: OnceLock::new(),
             making: Mutex::default(),
             tuning: Mutex::default(),
             snapshot_env,

@@ -7,5 +7,6 @@ mod envelope;
 mod validation;
 
 pub use envelope::{ENVELOPE_BYTES, ENVELOPE_VERSION, Envelope, EnvelopeError};
+pub(crate) use envelope::{EntryDater, TIME_BYTES};
 pub(crate) use validation::tally;
 pub use validation::{CommandPort, Unreadable};

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::envelope::{ENVELOPE_BYTES, Envelope};
+use super::envelope::Envelope;
 use crate::log::Entry;
 use quorate_raft::{EntryKind, EntryMeta};
 
@@ -34,8 +34,16 @@ impl Default for CommandPort {
 impl CommandPort {
     /// The version that a member needs to apply this sealed command; `None` if it is malformed.
     fn version_of_sealed(&self, payload: &Bytes) -> Option<u8> {
-        Envelope::open(payload).ok()?;
-        (self.version_of)(&payload.slice(ENVELOPE_BYTES..))
+        (self.version_of)(&command_of(payload)?)
+    }
+
+    /// As [`Self::admit`], for a proposal. It must bring no time, which is the leader's to give.
+    pub(crate) fn admit_proposal(
+        &self,
+        payload: &Bytes,
+        version_max: u8,
+    ) -> Result<(), Option<u8>> {
+        if Envelope::is_dated(payload) { Err(None) } else { self.admit(payload, version_max) }
     }
 
     /// Checks that the sealed command needs at most `version_max`. The error is the version that it
@@ -51,7 +59,7 @@ impl CommandPort {
     /// their payload.
     pub(crate) fn without_content(&self, entries: &mut [Entry]) {
         for entry in entries.iter_mut().filter(|entry| entry.meta.kind == EntryKind::Normal) {
-            let command = entry.payload.slice(ENVELOPE_BYTES.min(entry.payload.len())..);
+            let command = command_of(&entry.payload).unwrap_or_default();
             if !(self.is_for_witnesses)(&command) {
                 let meta = EntryMeta { term: entry.meta.term, kind: EntryKind::Noop, bytes: 0 };
                 *entry = Entry { meta, payload: Bytes::new() };
@@ -65,6 +73,12 @@ impl CommandPort {
         let found = normal.filter_map(|entry| self.admit(&entry.payload, self.newest).err());
         tally(found)
     }
+}
+
+/// The command in an envelope.
+#[inline]
+fn command_of(payload: &Bytes) -> Option<Bytes> {
+    Some(payload.slice(payload.len() - Envelope::open(payload).ok()?.command.len()..))
 }
 
 /// The entries or proposals of one message that were rejected because they cannot be applied.
@@ -202,6 +216,45 @@ mod tests {
         let ack = PeerMessage::ForwardAck { group, term, incarnation, next: 6, gap: false };
         assert_eq!(leader.out.send[..2], [(TWO, refused), (TWO, ack)]);
         assert_eq!(leader.out.unreadable, [(TWO, Unreadable { count: 4, version: Some(3) })]);
+    }
+
+    #[test]
+    fn leader_dates_forwarded_proposals_and_refuses_one_that_brings_a_time() {
+        let mut leader = Member::new();
+        let term = leader.lead();
+        let mut forward = |number, payload: Bytes, time_ms: Option<u64>| {
+            let proposals = vec![payload];
+            let message =
+                PeerMessage::Forward { group: GROUP, term, incarnation: 9, number, proposals };
+            let Member { node, log, out, now } = &mut leader;
+            out.clear();
+            node.step(*now, NodeEvent::Peer { from: TWO, message }, log, out);
+            if let Some(time_ms) = time_ms.filter(|_| node.has_proposals_to_append(GROUP)) {
+                node.date_entries(GROUP, time_ms);
+            }
+            node.finish(*now, log, out);
+            let last = node.view(GROUP).unwrap().last.index;
+            let bytes = node.core(GROUP).unwrap().log_bytes(last.previous(), last);
+            (leader.written(), bytes)
+        };
+        let (written, bytes) = forward(0, sealed(1), Some(77));
+        let opened = Envelope::open(&written[0]).unwrap();
+        assert_eq!(opened, Envelope { origin: TWO, sequence: 7, time_ms: Some(77), command: &[1] });
+        assert_eq!(bytes, written[0].len() as u64, "the core counts the time");
+        assert_eq!(forward(1, sealed(1), None).0, [sealed(1)], "a time is for one round");
+        assert!(forward(2, written[0].clone(), Some(78)).0.is_empty());
+    }
+
+    #[test]
+    fn witness_keeps_its_dated_commands() {
+        let commands = CommandPort { is_for_witnesses: |it| **it == [2], ..config().commands };
+        let mut entries = [1, 2].map(|version| {
+            let payload = crate::command::EntryDater::default().date(&sealed(version), 77);
+            Entry { meta: EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: 24 }, payload }
+        });
+        assert_eq!(commands.unreadable(&entries), None);
+        commands.without_content(&mut entries);
+        assert_eq!(entries.map(|it| it.payload.len()), [0, 24]);
     }
 
     #[test]

@@ -28,7 +28,7 @@ use quorate_raft::{
 
 use super::{Group, Round};
 use crate::api::{Apply, NodeIo, Refused, RoleChange, SnapshotOrder};
-use crate::command::{Envelope, Unreadable};
+use crate::command::{EntryDater, Envelope, Unreadable};
 use crate::log::{Entry, LogError};
 use crate::peers::PeerMessage;
 use crate::requests::Spacing;
@@ -213,7 +213,7 @@ impl Group {
                     Some(Append { origin: Origin::Membership { term }, .. }) => {
                         vec![membership_entry(term, self.core.view().membership)]
                     }
-                    Some(append) => entries_to_append(append, content),
+                    Some(append) => entries_to_append(append, content, self.dater.as_deref_mut()),
                 };
                 let first = match append {
                     Some(append) => append.range.first,
@@ -420,7 +420,11 @@ fn begins_before(send: &quorate_raft::Send, index: Index) -> bool {
 }
 
 /// Builds the entries that the core appends, from the payloads of the event.
-fn entries_to_append(append: Append, content: Content<'_>) -> Vec<Entry> {
+fn entries_to_append(
+    append: Append,
+    content: Content<'_>,
+    dater: Option<&mut EntryDater>,
+) -> Vec<Entry> {
     let count = usize::try_from(append.range.len()).unwrap_or(usize::MAX);
     match (append.origin, content) {
         // A leader commits entries of earlier terms only through one of its own term, for which it
@@ -430,7 +434,13 @@ fn entries_to_append(append: Append, content: Content<'_>) -> Vec<Entry> {
             vec![Entry { meta, payload: Bytes::new() }]
         }
         (Origin::Proposed { term }, Content::Proposed(payloads)) => {
-            payloads.iter().take(count).map(|payload| command_entry(term, payload)).collect()
+            let payloads = payloads.iter().take(count);
+            match dater.and_then(|dater| Some((dater.time_ms?, dater))) {
+                Some((time_ms, dater)) => {
+                    payloads.map(|it| command_entry(term, dater.date(it, time_ms))).collect()
+                }
+                None => payloads.map(|it| command_entry(term, it.clone())).collect(),
+            }
         }
         // The follower already has the first `skip` entries of the message.
         (Origin::Received { skip }, Content::Received(entries)) => {
@@ -450,9 +460,9 @@ fn membership_entry(term: Term, membership: &Membership) -> Entry {
 }
 
 /// Builds the entry of a proposal.
-fn command_entry(term: Term, payload: &Bytes) -> Entry {
+fn command_entry(term: Term, payload: Bytes) -> Entry {
     let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    Entry { meta: EntryMeta { term, kind: EntryKind::Normal, bytes }, payload: payload.clone() }
+    Entry { meta: EntryMeta { term, kind: EntryKind::Normal, bytes }, payload }
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ use self::membership::Change;
 use self::snapshot_holds::SnapshotHolds;
 use self::unwritten::Unwritten;
 use crate::api::{Answer, NodeEffects, NodeEvent, ProposeError, ReadAnswer};
+use crate::command::EntryDater;
 use crate::config::{GroupConfig, NodeConfig};
 use crate::deadline::earliest;
 use crate::log::{EntryCache, LogStore};
@@ -79,6 +80,8 @@ pub(crate) struct Group {
     pub(crate) checkpoint: Index,
     pub(crate) proposals: Proposals,
     pub(crate) forwarded_queue: ForwardedQueue,
+    /// `None` until the group is given a time for its entries.
+    pub(crate) dater: Option<Box<EntryDater>>,
     pub(crate) reads: Reads,
     /// The membership change that this node is making for a caller.
     pub(crate) change: Option<Change>,
@@ -200,6 +203,7 @@ impl Group {
             checkpoint: applied,
             proposals: Proposals::default(),
             forwarded_queue: ForwardedQueue::default(),
+            dater: None,
             reads: Reads::default(),
             change: None,
             holds: SnapshotHolds::default(),

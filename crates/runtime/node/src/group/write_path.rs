@@ -32,7 +32,7 @@ use quorate_raft::{Event, NodeId, Reject, Role, Term, Verdict};
 use super::effects::Content;
 use super::{Group, Round};
 use crate::api::{Proposal, ProposeError, Scope};
-use crate::command::tally;
+use crate::command::{TIME_BYTES, tally};
 use crate::config::NodeConfig;
 use crate::peers::PeerMessage;
 use crate::requests::{Batch, Capacity};
@@ -65,7 +65,7 @@ impl Group {
             || lag > config.apply_lag_max;
         // A committed command cannot be skipped, so one that some member cannot apply must never
         // enter the log.
-        if self.config.commands.admit(&proposal.payload, command_version).is_err() {
+        if self.config.commands.admit_proposal(&proposal.payload, command_version).is_err() {
             return Some(ProposeError::Refused);
         }
         match proposal.scope {
@@ -118,14 +118,15 @@ impl Group {
     ) -> Vec<Option<Bytes>> {
         let mut refused = Vec::new();
         let commands = &self.config.commands;
-        let mut admit =
-            |(nth, payload): (u64, Bytes)| match commands.admit(&payload, round.command_version) {
-                Ok(()) => Some(payload),
-                Err(version) => {
-                    refused.push((number.wrapping_add(nth), version));
-                    None
-                }
-            };
+        let mut admit = |(nth, payload): (u64, Bytes)| match commands
+            .admit_proposal(&payload, round.command_version)
+        {
+            Ok(()) => Some(payload),
+            Err(version) => {
+                refused.push((number.wrapping_add(nth), version));
+                None
+            }
+        };
         let proposals = (0..).zip(proposals).map(&mut admit).collect();
         if let Some(refusal) = tally(refused.iter().map(|(_, version)| *version)) {
             round.out.unreadable.push((from, refusal));
@@ -152,6 +153,14 @@ impl Group {
         } else if let Some(leader) = leader {
             self.forward_proposals(term, leader, round);
         }
+        if let Some(dater) = &mut self.dater {
+            dater.time_ms = None;
+        }
+    }
+
+    /// Whether this member leads, and proposals wait for the end of the round.
+    pub(crate) fn has_proposals_to_append(&self) -> bool {
+        self.forwarded_queue.len() + self.proposals.queued().len() > 0 && self.leads().is_some()
     }
 
     /// Appends the forwarded and the local proposals in one `Propose`, up to a round's limits.
@@ -180,6 +189,11 @@ impl Group {
         self.lacks_room = batch.bytes > room_bytes && !self.unwritten.may_exceed(round);
         if batch.payloads.is_empty() || self.lacks_room {
             return;
+        }
+        if self.dater.as_ref().is_some_and(|it| it.time_ms.is_some()) {
+            for size in &mut batch.sizes {
+                *size = size.saturating_add(TIME_BYTES);
+            }
         }
         let event = Event::Propose { sizes: &batch.sizes };
         // `uncommitted` is still valid after this step, even in a group of one: the new entries are

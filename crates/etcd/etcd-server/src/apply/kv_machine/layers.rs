@@ -2,7 +2,10 @@
 //! the feed of archives and standbys, and a standby's new base.
 
 use anyhow::Context;
-use quorate_etcd_kv::{Applied, ApplyOutput, Committed, ReadError, Reader, feed::FeedPosition};
+use quorate_etcd_kv::{
+    Applied, ApplyOutput, Committed, ReadError, Reader,
+    feed::{FeedPosition, FeedSource},
+};
 use quorate_host::Run;
 use quorate_node::{Entry, Envelope};
 
@@ -67,9 +70,13 @@ impl KvMachine {
         let Applied { index, term } = self.store.applied();
         let revision = self.store.revision();
         let applied = committed.iter().zip(run).take_while(|(it, _)| it.index <= index);
-        let id = |entry: &Entry| Envelope::open(&entry.payload).map_or(0, |it| it.sequence);
-        let entries = applied.map(|(it, (_, entry))| (*it, id(entry)));
-        self.shared.feed.record(entries, output, FeedPosition { index, term, revision, mark: 0 });
+        let source = |it: &Committed<'_>, entry: &Entry| {
+            let envelope = it.command.and_then(|_| Envelope::open(&entry.payload).ok());
+            envelope.map(|it| FeedSource { id: it.sequence, time_ms: it.time_ms })
+        };
+        let entries = applied.map(|(it, (_, entry))| (*it, source(it, entry).unwrap_or_default()));
+        let head = FeedPosition { index, term, revision, mark: 0 };
+        self.shared.feed.record(entries, output, self.store.feature_level(), head);
     }
 
     /// Passes the members' committed directories to the host.

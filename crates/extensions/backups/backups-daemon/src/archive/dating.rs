@@ -5,6 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Dating, DatingReading};
+use quorate_etcd_kv::FEATURE_LEVEL_RECORDS;
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime};
 
@@ -60,10 +61,15 @@ impl FeedDating {
 
     /// The index is read first, so that no entry of a later role is taken for one of this role.
     fn reading(&self) -> DatingReading {
-        let index = self.handle.feed().map_or(0, |feed| feed.buffer().head().index);
+        let buffer = self.handle.feed().map(|feed| feed.buffer());
+        let (index, own) = buffer.map_or((0, 0), |it| (it.head().index, it.last_self_dated()));
+        let level = self.handle.reader().feature_level();
+        let last_self_dated = level.is_ok_and(|it| it >= FEATURE_LEVEL_RECORDS).then_some(own);
         let Status { leader, raft_term: term, .. } = self.handle.status();
         let steady = self.runtime.now().since(Moment::default());
         let steady_ms = u64::try_from(steady.as_millis()).unwrap_or(u64::MAX);
-        DatingReading { term, leader, index, wall_ms: self.runtime.wall_ms(), steady_ms }
+        let leads = leader == Some(self.handle.identity().member_id);
+        let wall_ms = self.runtime.wall_ms();
+        DatingReading { term, leader, leads, index, last_self_dated, wall_ms, steady_ms }
     }
 }

@@ -83,6 +83,13 @@ impl Origin for Member {
         Ok(self.facts.census(&self.handle))
     }
 
+    fn regions_from(&self) -> Result<Option<u64>, Error> {
+        // The feed has an entry before the state shows it, so it is asked last.
+        let has_regions = self.handle.reader().has_regions()?;
+        let founded = self.handle.feed().and_then(|feed| feed.buffer().stores_founded());
+        Ok(founded.or(has_regions.then_some(0)))
+    }
+
     async fn catch_up(&self) -> Result<(), Error> {
         let confirmed = self.dating.catch_up(self.handle.read_barrier()).await;
         confirmed.map_err(|error| Error::Origin(format!("catch up with the cluster: {error}")))

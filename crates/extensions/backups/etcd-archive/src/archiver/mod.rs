@@ -21,7 +21,7 @@ use crate::{
     BaseName, Catalog, Census, Dating, Error, HistoryRecord, Parent, Writer, clock, histories,
     lineage::{tag_history, timeline_of},
     names::{self, SegmentName},
-    object::{self, Head, Object},
+    object::{self, Head, NO_REGIONS, Object},
     writers::{Claim, ForkPoint, Writers},
 };
 
@@ -50,6 +50,9 @@ pub trait Origin {
 
     /// Its cluster's members and size.
     fn census(&self) -> Result<Census, Error>;
+
+    /// If its cluster has regions, the index at which they began, or 0 if that precedes its feed.
+    fn regions_from(&self) -> Result<Option<u64>, Error>;
 
     /// Returns once it has applied all that was committed before the call.
     fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send;
@@ -328,9 +331,12 @@ impl Archiver {
                 ));
             };
             let confirmed = confirmed_ms.take_if(|_| last.index >= goal);
-            let applied = (last.index > after.index).then_some(time_ms);
-            let until_ms =
-                applied.into_iter().chain(confirmed).fold(cursor.until_ms, clock::advance);
+            let dated = Some(time_ms).filter(|it| *it > 0);
+            let until_ms = dated.into_iter().chain(confirmed).fold(cursor.until_ms, clock::advance);
+            if until_ms == 0 && entries.is_empty() {
+                // No time is known yet, so Raft's own entries wait for the next segment.
+                break;
+            }
             let segment = SegmentName {
                 last: last.index,
                 after: after.index,
@@ -341,11 +347,12 @@ impl Archiver {
             origin.dating().record(place, cursor.until_ms, segment, &entries)?;
             let name = segment.object(&cursor.history);
             let directories = directories.clone();
-            let head = Head { name, after, last, directories, ..Head::default() };
+            let regions_from = Some(origin.regions_from()?.unwrap_or(NO_REGIONS));
+            let head = Head { name, after, last, directories, regions_from, ..Head::default() };
             let put = if origin.compresses() { object::put_compressed } else { object::put };
             let bytes = put(&*self.target, self.recipients.as_deref(), head, &entries)?;
             (cursor.position, cursor.until_ms) = (last, until_ms);
-            cursor.own.extend(applied.map(|_| segment));
+            cursor.own.extend((last.index > after.index).then_some(segment));
             let Progress { segments, bytes: before, gaps, .. } = self.progress;
             let segments = segments + 1;
             let bytes = before + bytes;

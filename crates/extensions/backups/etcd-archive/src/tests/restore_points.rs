@@ -8,17 +8,17 @@ use crate::{Error, Goal, Offer, RestorableTimes, Restore, expire};
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn offers(world: &World) -> Vec<Offer> {
+pub(super) fn offers(world: &World) -> Vec<Offer> {
     RestorableTimes::read(&*world.target, &world.catalog()).unwrap().offers()
 }
 
-fn planned(world: &World, time_ms: u64) -> Result<i64, Error> {
+pub(super) fn planned(world: &World, time_ms: u64) -> Result<i64, Error> {
     let catalog = world.catalog();
     Ok(Restore::plan(&*world.target, None, &catalog, Goal::Time(time_ms))?.restore_point().revision)
 }
 
 /// All members crash, and apply their log again after `down_ms`.
-fn crash(world: &mut World, down_ms: u64) {
+pub(super) fn crash(world: &mut World, down_ms: u64) {
     world.pass(down_ms);
     for (member, archiver) in &mut world.members {
         member.crash(world.now_ms);
@@ -94,12 +94,12 @@ fn clock_that_jumps_and_returns_while_idle_leaves_no_offer_of_the_future() {
 
 /// The clock's readings at which each revision was the newest.
 #[derive(Default)]
-struct Seen(Vec<(u64, u64, i64)>);
+pub(super) struct Seen(pub(super) Vec<(u64, u64, i64)>);
 
 impl Seen {
     /// Does something during which the clock is not set, and at most one change is made: after the
     /// first 100 ms.
-    fn during(&mut self, world: &mut World, act: impl FnOnce(&mut World)) {
+    pub(super) fn during(&mut self, world: &mut World, act: impl FnOnce(&mut World)) {
         let from_ms = world.now_ms;
         let before = world.revision();
         act(world);
@@ -107,7 +107,7 @@ impl Seen {
         self.0.push((world.now_ms, world.now_ms, world.revision()));
     }
 
-    fn has(&self, time_ms: u64, revision: i64) -> bool {
+    pub(super) fn has(&self, time_ms: u64, revision: i64) -> bool {
         self.0.iter().any(|it| (it.0..=it.1).contains(&time_ms) && it.2 == revision)
     }
 }

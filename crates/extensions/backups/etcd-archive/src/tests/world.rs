@@ -15,7 +15,7 @@ use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_disk::backup::{Database, Provenance};
 use quorate_etcd_kv::{
     ApplyOutput, Budget, Command, Committed, Reader, Store, Timeline, TimelineId,
-    feed::{FeedBuffer, FeedMiss, FeedPosition, FeedSlice},
+    feed::{FeedBuffer, FeedMiss, FeedPosition, FeedSlice, FeedSource},
     transfer::Dump,
 };
 use quorate_etcd_proto::etcdserverpb as pb;
@@ -117,6 +117,9 @@ pub(super) struct Member {
     pub(super) is_cut_off: bool,
     /// The most bytes that one read of the feed gives, and so the size of a segment.
     pub(super) segment_bytes: usize,
+    /// Below 8 it dates entries by itself.
+    pub(super) level: u8,
+    pub(super) leads: bool,
     random: Cell<u32>,
     dating: RefCell<Dating>,
     /// The wall and the monotonic clock when the wall clock was last set.
@@ -126,7 +129,7 @@ pub(super) struct Member {
 impl Member {
     /// Applies the log's entries, each at the time of its commit.
     pub(super) fn follow(&self) {
-        self.follow_at(None);
+        self.follow_at(None, usize::MAX);
     }
 
     /// Applies the whole log again at `now_ms`, as after a crash.
@@ -134,27 +137,49 @@ impl Member {
         let first = FeedPosition::of(&self.log.borrow()[0].state);
         self.feed.borrow_mut().skip_to(first);
         self.dating.replace(Dating::after_start());
-        self.follow_at(Some(now_ms));
+        self.follow_at(Some(now_ms), usize::MAX);
     }
 
     fn reading(&self) -> DatingReading {
         let (wall_ms, steady_ms) = self.clocks.get();
-        DatingReading { index: self.head().index, wall_ms, steady_ms, ..DatingReading::default() }
+        let own = self.feed.borrow().last_self_dated();
+        DatingReading {
+            index: self.head().index,
+            leads: self.leads,
+            last_self_dated: (self.level >= 8).then_some(own),
+            wall_ms,
+            steady_ms,
+            ..DatingReading::default()
+        }
     }
 
-    fn follow_at(&self, late_ms: Option<u64>) {
+    /// Applies at most `count` entries, at `late_ms` or else each at the time of its commit.
+    pub(super) fn follow_at(&self, late_ms: Option<u64>, count: usize) {
         let mut feed = self.feed.borrow_mut();
         let log = self.log.borrow();
         let next = feed.head().index + 1;
-        for entry in log.iter().skip(next.try_into().unwrap()).filter(|_| !self.is_cut_off) {
+        for entry in
+            log.iter().skip(next.try_into().unwrap()).take(count).filter(|_| !self.is_cut_off)
+        {
             let FeedPosition { index, term, .. } = FeedPosition::of(&entry.state);
             let command = entry.command.as_deref();
             let committed = Committed { index, term, command, reply_bytes_max: 0 };
+            let time_ms = command.filter(|_| self.level >= 8).map(|_| entry.time_ms);
             feed.record(
-                [(committed, entry.id)].into_iter(),
+                [(committed, FeedSource { id: entry.id, time_ms })].into_iter(),
                 &entry.output,
+                self.level,
                 late_ms.unwrap_or(entry.time_ms),
             );
+        }
+    }
+
+    /// Notices that its wall clock is set at `now_ms`, and to which time.
+    pub(super) fn notice_step(&self, now_ms: u64, time_ms: u64) {
+        let (set_ms, steady_ms) = self.clocks.get();
+        for wall_ms in [now_ms, time_ms] {
+            self.clocks.set((wall_ms, steady_ms + now_ms.saturating_sub(set_ms)));
+            self.dating.borrow_mut().observe(self.reading());
         }
     }
 
@@ -207,6 +232,10 @@ impl Origin for Member {
         Ok(self.census.clone())
     }
 
+    fn regions_from(&self) -> Result<Option<u64>, Error> {
+        Ok(self.feed.borrow().stores_founded())
+    }
+
     fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send {
         self.follow();
         if !self.is_cut_off {
@@ -229,6 +258,7 @@ impl Origin for Member {
     }
 
     fn dating(&self) -> Dating {
+        self.dating.borrow_mut().observe(self.reading());
         self.dating.borrow().clone()
     }
 
@@ -285,6 +315,8 @@ impl World {
                 timeline: Arc::clone(&timeline),
                 is_cut_off: false,
                 segment_bytes: usize::MAX,
+                level: 7,
+                leads: number == 0,
                 random,
                 dating: RefCell::default(),
                 clocks: Cell::default(),
@@ -338,11 +370,7 @@ impl World {
     /// Sets the clock, which the members notice.
     pub(super) fn set_clock(&mut self, time_ms: u64) {
         for (member, _) in &self.members {
-            let (set_ms, steady_ms) = member.clocks.get();
-            for wall_ms in [self.now_ms, time_ms] {
-                member.clocks.set((wall_ms, steady_ms + (self.now_ms - set_ms)));
-                member.dating.borrow_mut().observe(member.reading());
-            }
+            member.notice_step(self.now_ms, time_ms);
         }
         self.now_ms = time_ms;
     }
@@ -395,6 +423,7 @@ impl World {
         self.members[leader].0.writer.leading_term = Some(self.term);
         self.commit(None);
         for (number, (member, archiver)) in self.members.iter_mut().enumerate() {
+            member.leads = number == leader;
             if number == leader {
                 archiver.forget();
             } else if !member.is_cut_off {
@@ -459,5 +488,8 @@ fn content(state: &Reader) -> (i64, i64, u32) {
         sum = [key, value].into_iter().fold(sum, crc32c::crc32c_append);
     };
     assert!(Dump::new(state.clone()).advance(&mut Budget::unlimited(), visit).unwrap());
+    for setting in state.returning_settings().unwrap() {
+        sum = crc32c::crc32c_append(sum, &prost::Message::encode_to_vec(&setting));
+    }
     (state.revision(), state.compact_revision(), sum)
 }

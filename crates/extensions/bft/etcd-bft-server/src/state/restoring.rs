@@ -46,6 +46,13 @@ impl BftDirectory {
             }
             // They refer to the earlier cluster's members.
             loader.clear_space_alarms()?;
+            // This mode has no feature levels, and each member keeps its own settings.
+            for name in loader.keep_settings(0)? {
+                tracing::warn!(
+                    name,
+                    "--consensus bft takes no setting from a backup: the members' flags count"
+                );
+            }
             let store = loader.finish(Applied { index: 1, term: 1 })?;
             let reader = store.reader();
             let mut digest = StateDigest::default();

@@ -77,6 +77,11 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
         false
     }
 
+    /// The settings and zone rules that the key space has saved, if this process has that.
+    fn saved_settings(&self) -> anyhow::Result<quorate_tikv_pd::SavedSettings> {
+        Ok(quorate_tikv_pd::SavedSettings::default())
+    }
+
     /// Called when the store begins to serve.
     fn opened(&self) {}
 }

@@ -43,6 +43,8 @@ pub(super) struct Wakeups {
     runtime: Runtime,
     state: Mutex<WakeupState>,
     changed: Notify,
+    /// The stores' settings, their zone rules or the feature level may have changed.
+    pub(super) settings_changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +56,12 @@ struct WakeupState {
 
 impl Wakeups {
     pub(super) fn new(runtime: &Runtime) -> Arc<Self> {
-        Arc::new(Self { runtime: runtime.clone(), state: Mutex::default(), changed: Notify::new() })
+        Arc::new(Self {
+            runtime: runtime.clone(),
+            state: Mutex::default(),
+            changed: Notify::new(),
+            settings_changed: Notify::new(),
+        })
     }
 
     pub(super) fn stop(&self) {
@@ -127,8 +134,9 @@ impl Driver {
         let initial_regions =
             bootstrap_regions(&table.initial_members.iter().copied().map(StoreId).collect());
         let runtime = &self.ports.runtime;
-        let agent =
-            PdAgent::new(self.pd_config(table, id, &initial_regions), AgentClock::start(runtime));
+        let restored = self.cluster.saved_settings()?;
+        let pd = PdConfig { restored, ..self.pd_config(table, id, &initial_regions) };
+        let agent = PdAgent::new(pd, AgentClock::start(runtime));
         let runner = StoreRunner::new(runtime)?;
         let config = StoreConfig {
             heartbeat_interval: self.config.heartbeat_interval,
@@ -226,6 +234,7 @@ impl Driver {
         let mut retired = BTreeSet::new();
         let mut trough = quorate_etcd_server::TroughWait::new(BALANCE_WAIT);
         let mut held = false;
+        let mut settings = None;
         let began = runtime.now();
         let mut steps = Steps::new(&handle, &self.directory);
         while self.wakeups.pause().await? {
@@ -251,7 +260,12 @@ impl Driver {
             for store in lost {
                 self.cluster.remove(store);
             }
-            handle.set_feature_level(self.cluster.feature_level());
+            let level = self.cluster.feature_level();
+            handle.set_feature_level(level);
+            let seen = Some((level, agent.settings_revisions()));
+            if std::mem::replace(&mut settings, seen) != seen {
+                self.wakeups.settings_changed.notify_one();
+            }
             let holds = self.cluster.holds_balancing(&mut trough);
             match (std::mem::replace(&mut held, holds), holds) {
                 (false, true) => tracing::info!("balancing waits for a trough of the load"),

@@ -19,7 +19,7 @@ use quorate_tikv_region::StoreId;
 use super::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
     driver::{Driver, Opened},
-    forced, need,
+    forced, need, saved_settings,
     users::{Derived, Policy, UserList},
 };
 use quorate_assembly::{Directories, StorePeers};
@@ -59,7 +59,11 @@ impl MemberStore<'_> {
         let place = || self.driver.directory.path().display().to_string();
         let Some((opened, table)) = self.open().await.with_context(place)? else { return Ok(()) };
         forced::forget(&*self.driver.ports.volumes, &self.driver.config)?;
-        self.driver.serve(opened, table).await
+        tokio::select! {
+            biased;
+            outcome = self.driver.serve(opened, table) => outcome,
+            never = Box::pin(saved_settings::keep(self.driver, self.handle)) => match never {},
+        }
     }
 
     /// Waits until the member has caught up and the cluster allows stores. A directory that already
@@ -351,6 +355,10 @@ impl StoreCluster for AppliedState {
         if let Some(change) = quorate_tikv_lifecycle::skip_used_id(table, last_used) {
             self.handle.change_stores(change, || {});
         }
+    }
+
+    fn saved_settings(&self) -> anyhow::Result<quorate_tikv_pd::SavedSettings> {
+        saved_settings::read(&self.handle)
     }
 
     fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {

@@ -14,6 +14,7 @@
 //! | `runner` | the store's rounds and jobs, on threads or in a simulator's steps |
 //! | `sizes` | the sizes of its files on a small disk |
 //! | `placement` | the store's labels and disk, for the scheduler |
+//! | `saved_settings` | the copy of the stores' settings that backups carry |
 //! | `links` | packets between stores, over the peer connections |
 //! | `access`, `users`, `member_certificates` | which clients are served, and their rights |
 //! | `gate` | the errors while the store is not open |
@@ -40,6 +41,7 @@ mod need;
 mod placement;
 mod questions;
 mod runner;
+mod saved_settings;
 mod sizes;
 mod steps;
 mod users;

@@ -12,7 +12,7 @@ use quorate_tikv_placement::{
 use quorate_tikv_region::PLACEMENT_REGION;
 
 use super::{Core, PdAgent, State, message::Message, unexpected_reply};
-use crate::PdError;
+use crate::{PdError, SavedSettings};
 
 /// The time that a request waits for a new cluster's settings.
 const SEED_WAIT: Duration = Duration::from_secs(3);
@@ -29,6 +29,27 @@ impl PdAgent {
             origin: SettingOrigin::Cluster,
         };
         settings.values.into_iter().map(setting).collect()
+    }
+
+    /// Numbers that change whenever [`Self::settings_to_save`] does.
+    pub fn settings_revisions(&self) -> (u64, u64) {
+        let state = self.core.state.lock();
+        (state.settings.revision, state.catalog.revision)
+    }
+
+    /// The settings and zone rules as this store knows them; `None` until they are seeded.
+    pub fn settings_to_save(&self) -> Option<SavedSettings> {
+        let state = self.core.state.lock();
+        let is_seeded = state.settings.revision > 0;
+        is_seeded.then(|| SavedSettings::new(&state.settings.values, state.catalog.rules.clone()))
+    }
+
+    /// Brings them up to date, by a linearizable read.
+    ///
+    /// # Errors
+    /// Placement has no leader, or its settings are not seeded.
+    pub async fn refresh_settings(&self) -> Result<(), PdError> {
+        self.core.refresh().await
     }
 }
 
@@ -105,6 +126,11 @@ impl Core {
     pub(super) fn seed_duty(&self, state: &State) -> Option<PlacementCommand> {
         if state.settings.revision > 0 || !self.has_status_level() {
             return None;
+        }
+        // The rules come first, so that seeded settings show that a restore's rules are in force.
+        let restored = self.config.restored.rules();
+        if state.catalog.rules.is_empty() && !restored.is_empty() {
+            return Some(PlacementCommand::SetRules(restored.to_vec()));
         }
         let mut best = self.seeds();
         let mut are_all_heard = true;

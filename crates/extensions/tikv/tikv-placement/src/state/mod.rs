@@ -47,12 +47,12 @@ quorate_engine::replicated_tables! {
         /// takes the last one that a survivor has heard of.
         EXTERNAL_ROW = EXTERNAL_TIMESTAMP =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
-        /// A whole backup has the zone rules.
+        /// Backups have the zone rules, as `SavedSettings` in the key space.
         CATALOG_ROW = CATALOG =>
-            backup: Rebuilt, archive: Dropped, standby: Dropped, recovery: Raised;
-        /// A whole backup has the values, and not the marks on stores.
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
+        /// Backups have the values likewise, and not the marks on stores.
         SETTINGS_ROW = SETTINGS =>
-            backup: Rebuilt, archive: Dropped, standby: Dropped, recovery: Raised;
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
         PLAN_INDEX_ROW = b"plans" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
         PLAN_ROWS = b"plan/" =>

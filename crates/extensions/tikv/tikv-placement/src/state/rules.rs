@@ -38,6 +38,11 @@ impl ZoneRule {
         rules.get(first..behind).filter(|_| region.has_range()).unwrap_or_default()
     }
 
+    /// Whether a cluster accepts these rules together.
+    pub fn are_valid(rules: &[Self]) -> bool {
+        checked(rules.to_vec()).is_ok()
+    }
+
     fn bytes(&self) -> usize {
         let names = self.permitted.iter().chain(&self.zones).map(|name| name.len() + 1);
         self.start.len() + self.end.len() + self.leader.len() + names.sum::<usize>()

@@ -118,10 +118,25 @@ pub(in crate::offline) fn resolve(
     let restore = restore.map_err(|error| explain(error, catalog))?;
     let restore_point = restore.restore_point();
     Descent::plan(surroundings, &restore_point.history, restore_point.revision, member)?;
-    if !args.skip_regions {
-        RegionRestore::plan(target, catalog, restore_point, *goal, args.accept_older)?;
-    }
+    plan_regions(args, &restore, target, catalog, *goal)?;
     Ok((restore_point.index, keys_time(&restore)))
+}
+
+/// The regions that come with `restore`. If there are none, it checks that none are lost.
+fn plan_regions(
+    args: &ArchiveRestoreArgs,
+    restore: &Restore<'_>,
+    target: &Arc<dyn Target>,
+    catalog: &Catalog,
+    goal: Goal,
+) -> anyhow::Result<Option<RegionRestore>> {
+    let plan =
+        || RegionRestore::plan(target, catalog, restore.restore_point(), goal, args.accept_older);
+    let regions = if args.skip_regions { None } else { plan()? };
+    if regions.is_none() {
+        args.restore.check_without_regions(restore.had_regions()?, args.skip_regions)?;
+    }
+    Ok(regions)
 }
 
 /// Creates the directory of `member` from a history. `confirm` may refuse its base before that is
@@ -147,6 +162,7 @@ pub(in crate::offline) fn restore(
     let descent = Descent::plan(surroundings, history, revision, &mut member)?;
     let parent = timeline_of(&*target, history).context("read the timeline's record")?;
     let timeline = surroundings.timeline(parent.as_ref(), history);
+    let regions = plan_regions(args, &restore, &target, catalog, goal)?;
     let mut load = |engine| {
         // A Byzantine-safe member does not archive.
         if !args.restore.is_for_bft() {
@@ -157,8 +173,7 @@ pub(in crate::offline) fn restore(
     if args.skip_regions {
         skip_regions(&mut member);
     }
-    let plan = || RegionRestore::plan(&target, catalog, &restore_point, goal, args.accept_older);
-    let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
+    let Some(regions) = regions else {
         args.restore.make_member(url, member, timeline, load)?;
         return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);
     };

@@ -356,6 +356,10 @@ impl CopyRestore<'_> {
         let database =
             files.keys.as_ref().map(|file| args.restore.member.open(file)).transpose()?;
         database.iter().try_for_each(confirm)?;
+        if let Some(keys) = database.as_ref().filter(|_| files.regions.is_none()) {
+            let had_regions = if has_skipped { Some(true) } else { keys.had_regions() };
+            args.restore.check_without_regions(had_regions, args.skip_regions)?;
+        }
         // Finding a file's revision takes a pass over it, which only a repository is worth.
         let mut descent = None;
         if !surroundings.is_empty() {

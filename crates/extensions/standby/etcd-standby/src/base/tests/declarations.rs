@@ -5,8 +5,8 @@ use std::num::NonZeroU64;
 use quorate_engine::{Batch, Carry, ReplicatedRows, Table, assert_carried};
 use quorate_etcd_kv::{
     COMMAND_VERSION, FEATURE_LEVEL_TENANTS, MemberDirectories, MemberDirectory, MemberInfo,
-    REPLICATED, SettingChange, StoreChange, StoreCommand, StoreFounding,
-    feed::{FeedBuffer, FeedEntry, FeedPosition},
+    QUOTA_SETTING, REPLICATED, SettingChange, StoreChange, StoreCommand, StoreFounding,
+    feed::{FeedBuffer, FeedEntry, FeedPosition, FeedSource},
     standby::{Advance, FollowedBatch, FollowedEntry, Takeover, TakeoverStage},
 };
 use quorate_etcd_proto::authpb::User;
@@ -55,7 +55,11 @@ fn change(source: &mut KeySpace) -> Vec<FeedEntry> {
         }),
         Command::MemberDirectories(MemberDirectories { members }),
         Command::Stores(StoreCommand { change: Some(StoreChange::Found(bootstrap)) }),
-        Command::Setting(SettingChange { name: "a".into(), version: 0, value: "b".into() }),
+        Command::Setting(SettingChange {
+            name: QUOTA_SETTING.into(),
+            version: 0,
+            value: "7".into(),
+        }),
         Command::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 60 }),
         Command::Put(pb::PutRequest { key: "leased".into(), lease: 7, ..<_>::default() }),
         AuthChange::RoleAdd("role".into()).into(),
@@ -72,7 +76,8 @@ fn change(source: &mut KeySpace) -> Vec<FeedEntry> {
     for (index, command) in (start.index + 1..).zip(commands.map(|it| it.encode())) {
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
         let output = source.0.apply(&[entry], Durability::Relaxed).unwrap();
-        feed.record([(entry, index)].into_iter(), &output, 0);
+        let source = FeedSource { id: index, time_ms: Some(1) };
+        feed.record([(entry, source)].into_iter(), &output, COMMAND_VERSION, 0);
     }
     feed.read(start, usize::MAX).unwrap().into_batch().unwrap().entries
 }
@@ -111,7 +116,8 @@ fn base_and_feed_carry_each_kind_of_row_as_declared() {
     let mut source = source();
     let mut base = loaded_backup(&source);
     for entry in change(&mut source) {
-        assert!(base.apply(Command::decode(&entry.command).unwrap()));
+        let command = Command::decode(&entry.command).unwrap();
+        assert!(base.apply(entry.setting.map_or(command, Command::Setting)));
     }
     check(|rows| rows.archive, &source, &restored(base));
 }
