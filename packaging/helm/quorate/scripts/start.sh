@@ -39,9 +39,11 @@ restarts() {
     return 1
 }
 
-# Whether pod 0 is founding or has restored a cluster of this size, in which this pod has yet to run. No majority is there to log in with.
+# Whether pod 0 is founding or has restored a cluster of this size, in which this pod has yet to run.
 is_expected() {
-    if ! members=$(ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379" ETCDCTL_USER='' ETCDCTL_PASSWORD='' \
+    # A founder has no majority to log in with. A restored pod 0 has, and may have users.
+    if ! members=$(ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379" \
+        ETCDCTL_USER="${RESTORE_FROM:+${ETCDCTL_USER:-}}" ETCDCTL_PASSWORD="${RESTORE_FROM:+${ETCDCTL_PASSWORD:-}}" \
         quorate ctl member list --consistency=s --command-timeout=30s 2>&1); then
         # Until it has a majority, pod 0 refuses the call and says why.
         case $members in *"it is founding a cluster of $FOUNDERS members"*) return 0 ;; esac
