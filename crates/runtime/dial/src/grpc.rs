@@ -15,10 +15,13 @@ use http::{
     HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header, request, uri::PathAndQuery,
 };
 use prost::Message;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    io::DuplexStream,
+    time::{sleep, timeout},
+};
 pub use tonic::Code;
 
-use crate::{BoxFuture, Target};
+use crate::{BoxFuture, Stream, Target};
 
 /// The bytes before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
@@ -75,6 +78,8 @@ pub struct Channel {
     sender: SendRequest<Bytes>,
     origin: Uri,
     token: Option<HeaderValue>,
+    /// The name of a header that every call has.
+    flag: Option<&'static str>,
     response_bytes_max: usize,
 }
 
@@ -103,15 +108,37 @@ impl Channel {
         })
     }
 
+    /// Speaks to a server in this process, which has the other end of `pipe`.
+    ///
+    /// # Errors
+    /// The server has closed the pipe.
+    pub fn in_process(pipe: DuplexStream) -> BoxFuture<'static, io::Result<Self>> {
+        Box::pin(async move {
+            let stream = Stream::plain(Box::new(pipe));
+            let origin = Uri::from_static("http://localhost");
+            let mut builder = h2::client::Builder::new();
+            Self::begin_on(stream, origin, builder.data_frame_budget(1 << 30), false).await
+        })
+    }
+
     async fn handshake(
         target: &Target,
+        builder: &mut h2::client::Builder,
+        is_pinged: bool,
+    ) -> io::Result<Self> {
+        Self::begin_on(target.connect().await?, target.origin(), builder, is_pinged).await
+    }
+
+    async fn begin_on(
+        stream: Stream,
+        origin: Uri,
         builder: &mut h2::client::Builder,
         is_pinged: bool,
     ) -> io::Result<Self> {
         let (sender, mut connection) = builder
             .initial_window_size(1 << 20)
             .initial_connection_window_size(16 << 20)
-            .handshake(target.connect().await?)
+            .handshake(stream)
             .await
             .map_err(io::Error::other)?;
         let pings = if is_pinged { connection.ping_pong() } else { None };
@@ -121,13 +148,19 @@ impl Channel {
                 () = until_silent(pings) => {}
             }
         });
-        Ok(Self { sender, origin: target.origin(), token: None, response_bytes_max: usize::MAX })
+        Ok(Self { sender, origin, token: None, flag: None, response_bytes_max: usize::MAX })
     }
 
     /// Sends etcd's authentication token, if given, with every call.
     #[must_use]
     pub fn with_token(self, token: Option<HeaderValue>) -> Self {
         Self { token, ..self }
+    }
+
+    /// Sends the header `name`, with the value `true`, with every call.
+    #[must_use]
+    pub fn with_flag(self, name: &'static str) -> Self {
+        Self { flag: Some(name), ..self }
     }
 
     /// Refuses larger responses with [`CallError::TooLarge`].
@@ -239,6 +272,7 @@ impl Channel {
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let head =
             Request::post(uri).header(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+        let head = self.flag.into_iter().fold(head, |head, name| head.header(name, "true"));
         match &self.token {
             Some(token) => head.header("token", token.clone()),
             None => head,

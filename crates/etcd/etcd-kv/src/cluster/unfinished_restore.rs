@@ -4,6 +4,7 @@
 //! is cleared once, and nothing sets one again. Every [`Reader`] holds the fact, so asking for it
 //! reads nothing. Format: `docs/formats/whole-backup.md`.
 
+use bytes::Bytes;
 use prost::Message;
 use quorate_engine::{Staged, View};
 
@@ -37,10 +38,9 @@ impl UnfinishedRestore {
         Self::decode(value).unwrap_or_default()
     }
 
-    /// Whether this has no step that `before` lacks.
-    pub fn follows(self, before: Self) -> bool {
-        (before.awaits_members || !self.awaits_members)
-            && self.loader.is_none_or(|loader| before.loader == Some(loader))
+    /// The setting's value.
+    pub fn to_setting(self) -> Bytes {
+        self.encode_to_vec().into()
     }
 
     /// The fact once the regions are loaded, or given up.
@@ -57,7 +57,7 @@ impl UnfinishedRestore {
     pub(crate) fn leave(self, staged: &mut Staged) -> Result<(), Error> {
         let key = settings::key(UNFINISHED_RESTORE_SETTING);
         if self.stands() {
-            let setting = Setting { version: 1, value: self.encode_to_vec().into() };
+            let setting = Setting { version: 1, value: self.to_setting() };
             staged.put(crate::schema::META, key, setting.encode_to_vec());
         } else if staged.get(crate::schema::META, &key)?.is_some() {
             staged.delete(crate::schema::META, key);
@@ -80,7 +80,7 @@ impl Reader {
         Ok(SettingChange {
             name: UNFINISHED_RESTORE_SETTING.to_owned(),
             version: self.setting(UNFINISHED_RESTORE_SETTING)?.version,
-            value: next.encode_to_vec().into(),
+            value: next.to_setting(),
         })
     }
 }
@@ -100,14 +100,6 @@ mod tests {
         assert_eq!(UnfinishedRestore::of(stored), BOTH);
         assert_eq!(BOTH.encode_to_vec(), stored);
         assert!(!UnfinishedRestore::of(b"").stands());
-    }
-
-    #[test]
-    fn no_step_returns() {
-        let none = UnfinishedRestore::default();
-        assert!(BOTH.without_loader().follows(BOTH) && none.follows(BOTH));
-        assert!(!BOTH.follows(BOTH.without_loader()) && !BOTH.without_loader().follows(none));
-        assert!(!UnfinishedRestore { loader: Some(8), ..BOTH }.follows(BOTH));
     }
 
     #[test]

@@ -86,9 +86,10 @@ impl LayerState {
     }
 
     /// A commit that changes this must be durable. A member that starts without a quorum serves its
-    /// last durable state, and revoked access must not return.
-    pub(crate) fn durable_part(&self) -> (bool, u64) {
-        (self.auth.is_enabled(), self.auth.revision())
+    /// last durable state, and revoked access must not return. Nor must a finished restore, which
+    /// would mark a backup of the stopped member as incomplete.
+    pub(crate) fn durable_part(&self) -> (bool, u64, crate::UnfinishedRestore) {
+        (self.auth.is_enabled(), self.auth.revision(), self.restore)
     }
 }
 

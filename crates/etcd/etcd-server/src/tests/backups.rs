@@ -3,15 +3,19 @@
 use std::{path::Path, sync::Arc};
 
 use quorate_engine::MemoryEngine;
-use quorate_etcd_api::backend::{Backend, MembersChange};
+use quorate_etcd_api::{
+    backend::{Backend, MembersChange, ServerError},
+    layers::BackendLayers,
+};
 use quorate_etcd_disk::backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
 use quorate_etcd_kv::{
-    COMMAND_VERSION, Command, HashKv,
+    COMMAND_VERSION, Command, HashKv, UnfinishedRestore,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, PutRequest, RangeRequest, alarm_request::AlarmAction,
+    AlarmRequest, AlarmType, LeaseGrantRequest, PutRequest, RangeRequest,
+    alarm_request::AlarmAction,
 };
 use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
@@ -62,6 +66,39 @@ fn restored(
 
 fn started(disk: &MemoryVfs) -> anyhow::Result<crate::start::Started> {
     try_start(Arc::new(disk.clone()), &Arc::default(), small())
+}
+
+#[test]
+fn restored_lease_gets_its_whole_time_once_clients_are_let_in() {
+    let mut cluster = Cluster::new(1, &small());
+    let leader = cluster.leader();
+    cluster.propose(leader, &Command::LeaseGrant(LeaseGrantRequest { ttl: 5, id: 7 })).unwrap();
+    let (backup, _) = snapshot(&cluster);
+    let config = cluster.handle(0).0.config.clone();
+    let identity = identity(&config).unwrap();
+    let member =
+        NewMember { others_join: true, loader: Some(identity.me), ..NewMember::new(identity) };
+    let disk = MemoryVfs::new();
+    let load = |engine| backup.load(engine);
+    restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {}).unwrap();
+    cluster.put_back(0, disk);
+    cluster.leader();
+    cluster.pass_ms(20_000);
+
+    let handle = cluster.handle(0);
+    let step = |next| Command::Setting(handle.reader().restore_step(next).unwrap());
+    let fact = handle.unfinished_restore();
+    let write = Command::Put(PutRequest { key: "k".into(), ..PutRequest::default() });
+    assert!(matches!(cluster.propose(0, &write), Err(ServerError::RestoreUnfinished(_))));
+    assert!(matches!(handle.admit_read(true), Err(ServerError::RestoreUnfinished(_))));
+    let skipped = cluster.propose(0, &step(UnfinishedRestore::default()));
+    assert!(matches!(skipped, Err(ServerError::Refused(_))));
+    cluster.propose(0, &step(fact.without_loader())).unwrap();
+    cluster.run_until(|_| !handle.unfinished_restore().stands());
+    assert!(matches!(cluster.propose(0, &step(fact)), Err(ServerError::Refused(_))));
+    cluster.pass_ms(4_000);
+    assert!(handle.reader().lease(7).unwrap().is_some());
+    cluster.run_until(|_| handle.reader().lease(7).unwrap().is_none());
 }
 
 #[test]

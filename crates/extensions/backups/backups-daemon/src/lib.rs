@@ -117,7 +117,8 @@ impl DaemonExtension for Backups {
         let Process { config, metrics, .. } = &member.process;
         watch(config, metrics)?;
         let ArchivePart { cluster, early, .. } = member.part().context("start the member")?;
-        scheduled::begin(config, &member.handle, cluster, early, metrics)
+        let store = member.attachments.layers.get().cloned();
+        scheduled::begin(config, &member.handle, cluster, early, metrics, store)
             .context("use --backup-dir")
     }
 

@@ -33,6 +33,6 @@ mod tests;
 pub use errors::UnknownOutcome;
 pub use machine::{TikvMachine, bootstrap_regions};
 pub use scans::{InlineScans, ScanExecutor};
-pub use service::{CONFIG_RULES, tikv_service, tikv_service_spec};
+pub use service::{CONFIG_RULES, relaying_tikv_service, tikv_service, tikv_service_spec};
 pub use stopped::{RangeReport, RangeShortfall, StoppedRegions};
 pub use store::{TikvConfig, TikvStore};

@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     fmt,
     pin::Pin,
     sync::Arc,
@@ -10,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{Stream, future::BoxFuture, stream::FuturesUnordered, task::AtomicWaker};
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_duties::DiskLevel;
@@ -34,6 +35,8 @@ const DETECT_TIMEOUT_MS: u64 = 1_000;
 const CALL_TIMEOUT_MS: u64 = 3_000;
 /// Long enough for deleting a region's range.
 const DESTROY_TIMEOUT_MS: u64 = 60_000;
+/// Long enough for a large write on a busy store.
+const RELAY_TIMEOUT_MS: u64 = 10_000;
 /// The most calls that this store waits for, and the most that it serves. More get no answer.
 const PEER_CALLS_MAX: usize = 16_384;
 
@@ -79,6 +82,8 @@ pub(crate) struct Peers {
     calls: Mutex<(u64, OpenCalls)>,
     /// Requests of other stores that no tick has polled yet.
     arrived: Mutex<Vec<BoxFuture<'static, ()>>>,
+    /// Wakes [`TikvStore::serve_peers`] when one arrives.
+    arrival: AtomicWaker,
     serving: Mutex<FuturesUnordered<BoxFuture<'static, ()>>>,
     detector: Mutex<DeadlockDetector>,
 }
@@ -130,6 +135,17 @@ impl TikvStore {
         Some((region, Response::decode(response?).ok()?))
     }
 
+    /// Has the store `to` answer an encoded request. `None`: the outcome is unknown.
+    pub(crate) async fn relay(
+        &self,
+        to: StoreId,
+        method: KvMethod,
+        request: Bytes,
+    ) -> Option<Bytes> {
+        let call = |id| PeerCall::Request { id, method: method.name().into(), request };
+        self.ask(to, RELAY_TIMEOUT_MS, call).await
+    }
+
     fn receive(&self, from: StoreId, message: &[u8]) {
         let edge_of = |edge| WaitForEntry::decode(edge).ok();
         match codec::decode(message) {
@@ -160,6 +176,8 @@ impl TikvStore {
                         store.tell(from, &PeerCall::Reply { id, body });
                     }));
                 }
+                drop(arrived);
+                self.peers.arrival.wake();
             }
             Ok(PeerCall::Reply { id, body }) => {
                 let call = self.peers.calls.lock().1.remove(&(from, id));
@@ -182,12 +200,25 @@ impl TikvStore {
             .lock()
             .1
             .retain(|_, (deadline, caller)| *deadline > now_ms && !caller.is_closed());
+        self.poll_requests(&mut Context::from_waker(Waker::noop()));
+    }
+
+    /// Serves other stores' requests as they arrive, and never ends. Without it, each step of such a
+    /// request waits for a tick.
+    pub fn serve_peers(&self) -> impl Future<Output = Infallible> {
+        std::future::poll_fn(|context| {
+            self.peers.arrival.register(context.waker());
+            self.poll_requests(context);
+            Poll::Pending
+        })
+    }
+
+    fn poll_requests(&self, context: &mut Context<'_>) {
         let arrived = std::mem::take(&mut *self.peers.arrived.lock());
         let mut serving = self.peers.serving.lock();
         let room = PEER_CALLS_MAX.saturating_sub(serving.len());
         serving.extend(arrived.into_iter().take(room));
-        let mut context = Context::from_waker(Waker::noop());
-        while Pin::new(&mut *serving).poll_next(&mut context) == Poll::Ready(Some(())) {}
+        while Pin::new(&mut *serving).poll_next(context) == Poll::Ready(Some(())) {}
     }
 
     async fn serve(&self, method: KvMethod, request: Bytes) -> Option<Bytes> {

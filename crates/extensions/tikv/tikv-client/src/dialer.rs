@@ -22,6 +22,11 @@ pub trait Dialer: fmt::Debug + Send + Sync + 'static {
     }
 }
 
+/// The way to the store of this process, whatever URL is dialled. It needs no port and no user, and
+/// that store passes requests for other stores on to them.
+#[derive(Clone, Debug)]
+pub struct LocalDialer(pub Arc<dyn Dialer>);
+
 /// Dials `http://` URLs without TLS, and `https://` URLs with these certificates.
 #[derive(Clone, Debug)]
 pub struct DirectDialer(pub Option<Arc<Tls>>);

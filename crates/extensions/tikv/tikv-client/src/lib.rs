@@ -29,7 +29,7 @@ mod timestamps;
 
 pub use crate::{
     client::{TikvClient, TxnKeyRecord},
-    dialer::{DialFuture, Dialer, DirectDialer},
+    dialer::{DialFuture, Dialer, DirectDialer, LocalDialer},
     error::{Error, check_raw_error},
     keyspace::{ApiVersion, Keyspace, Mode},
     operation::Operation,

@@ -17,6 +17,24 @@ impl Dialer for SessionDialer {
     }
 }
 
+/// Passes the gate of a cluster that waits for its restored regions.
+#[derive(Debug)]
+struct RestoreDialer(SessionDialer);
+
+impl Dialer for RestoreDialer {
+    fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
+        Box::pin(async {
+            Ok(self.0.dial(url).await?.with_flag(quorate_tikv_proto::RESTORE_HEADER))
+        })
+    }
+}
+
+/// As [`connect`], for a restore, which is served while other clients wait for the regions.
+pub async fn connect_for_restore(session: &Session) -> anyhow::Result<ClusterClient> {
+    let dialer = Arc::new(RestoreDialer(SessionDialer(session.clone())));
+    Ok(Box::pin(ClusterClient::connect(dialer, &session.endpoints(), Duration::ZERO)).await?)
+}
+
 /// Connects to the cluster at the session's endpoints, to read or write all of its regions.
 pub async fn connect(session: &Session) -> anyhow::Result<ClusterClient> {
     let dialer = Arc::new(SessionDialer(session.clone()));

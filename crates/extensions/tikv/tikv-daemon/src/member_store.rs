@@ -40,6 +40,7 @@ pub(crate) fn attach(member: &mut Member) {
     member.store_inbox = Some(regions.inbox());
     member.attachments.layers.insert(regions.side());
     member.attachments.layers.insert::<Arc<dyn StoreSource>>(Arc::new(regions.clone()));
+    member.attachments.layers.insert(regions.local_dialer());
     member.attachments.services.extend(regions.services());
     let handle = member.handle.clone();
     let directories = Arc::clone(&member.directories);

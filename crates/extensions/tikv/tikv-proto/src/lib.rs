@@ -25,6 +25,10 @@ pub const KEYSPACE_PREFIX_BYTES: usize = 4;
 /// raw and transactional keys over one connection, and round plain bounds themselves.
 pub const EXACT_BOUNDS_SENDER: u64 = u64::from_be_bytes(*b"\0quorate");
 
+/// The header with which a restore by hand passes a cluster that refuses clients until its regions
+/// are loaded. It gives no rights.
+pub const RESTORE_HEADER: &str = "quorate-restore";
+
 /// The raw key of API V1 that marks an unfinished restore of regions.
 pub const RESTORE_MARKER_KEY: &[u8] = b"!quorate/unfinished-restore";
 

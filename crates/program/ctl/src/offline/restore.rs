@@ -1,6 +1,7 @@
 //! `snapshot restore`, and the flags that describe the restored member.
 
 use std::{
+    collections::BTreeSet,
     ops::RangeInclusive,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -431,7 +432,9 @@ impl RestoreArgs {
         }
         super::bft::refuse_member(&data_dir)?;
         let others = member.identity.members.values().filter(|it| it.id != member.identity.me);
-        let joiners = listed(others.filter(|_| member.others_join).map(|it| &it.name));
+        let joiners: BTreeSet<_> =
+            others.filter(|_| member.others_join).map(|it| &it.name).collect();
+        let joiners = listed(joiners);
         let disk = Reserve::of_restore(&data_dir).disk();
         let restored = stages::follow(|meter| restore(&disk, &data_dir, member, load, meter))?;
         let revision = restored.hash.hash_revision;

@@ -20,10 +20,11 @@ use quorate_ctl::{
     client::session::Session,
     print::Done,
     signals::StopSignals,
+    verbs::settings::unfinished_restore,
 };
 use quorate_text::FileKind;
 use quorate_tikv_backup::{CheckedBackup, ClusterClient};
-use quorate_tikv_ctl::dialer::connect;
+use quorate_tikv_ctl::dialer::{connect, connect_for_restore};
 
 pub(crate) use self::pace::PaceArgs;
 use self::{report::Report, start_over::StartOverArgs};
@@ -75,6 +76,7 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
         RegionCommand::Backup(BackupVerb::Save { file, encryption, pace }) => {
             check_target(&file)?;
             let recipients = encryption.recipients()?;
+            refuse_awaited_regions(session).await?;
             let cluster = connect(session).await?.with_pace(pace.into());
             let mut stop = StopSignals::listen()?;
             let saved = save(&cluster, SavedCluster::Whole, &file, recipients.as_ref(), &mut stop);
@@ -86,6 +88,7 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
             session.show(&Report::of_file(title, check(&file, &decryption)?.info()))
         }
         RegionCommand::Backup(BackupVerb::Status { file: None, .. }) => {
+            refuse_awaited_regions(session).await?;
             let found = connect(session).await?.unfinished_restore().await;
             if let Some(restore) = found.map_err(anyhow::Error::new)? {
                 return Err(anyhow!("{restore}: if it no longer runs, run it again").into());
@@ -96,6 +99,21 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
             Box::pin(restore(session, &file, &start_over, pace, &decryption)).await
         }
     }
+}
+
+/// Whether the cluster waits for the regions of the restore that made it. A joined store, an earlier
+/// release and a client without a role for monitoring get no answer; the stores' gate then decides.
+async fn awaits_regions(session: &Session) -> bool {
+    unfinished_restore::read(session).await.is_ok_and(|restore| restore.loader.is_some())
+}
+
+/// The stores' own refusal would be retried for minutes.
+async fn refuse_awaited_regions(session: &Session) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !awaits_regions(session).await,
+        "the restore of the regions is not finished: follow `quorate ctl doctor`"
+    );
+    Ok(())
 }
 
 /// The cluster states that a backup accepts.
@@ -159,7 +177,7 @@ async fn restore(
     decryption: &DecryptionArgs,
 ) -> Result<(), CliError> {
     let mut backup = check(path, decryption)?;
-    let cluster = connect(session).await?.with_pace(pace.into());
+    let cluster = connect_for_restore(session).await?.with_pace(pace.into());
     let mut stop = StopSignals::listen()?;
     let set_aside =
         start_over.set_aside(&cluster, directory_of(path), decryption.is_given(), &mut stop);
@@ -172,6 +190,13 @@ async fn restore(
     });
     let restored = Box::pin(restored).await;
     let outcome = progress.end(restored)?;
+    if awaits_regions(session).await && unfinished_restore::clear_loader(session).await.is_err() {
+        return Err(anyhow!(
+            "the regions are restored and verified, but the cluster still refuses clients: as \
+             root, run `quorate ctl settings reset unfinished-restore --force`"
+        )
+        .into());
+    }
     session.show(&Report::of_outcome(format!("Restored and verified {}", path.display()), outcome))
 }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tikv_backup::{ClusterClient, Error};
-use quorate_tikv_client::{DialFuture, Dialer, DirectDialer};
+use quorate_tikv_client::DirectDialer;
 
 /// The time that a backup waits for TiKV's API, which opens some time after the member starts.
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -35,19 +35,9 @@ impl OwnCluster {
 
     /// Connects for a backup, which would pass for whole while restored regions are missing.
     pub(crate) async fn connect_for_backup(&self) -> anyhow::Result<ClusterClient> {
-        let is_unfinished = crate::scheduled::is_unfinished_at_peers(&self.handle).await;
-        anyhow::ensure!(
-            !is_unfinished,
-            "another member has not finished the restore of the regions"
-        );
+        let is_unfinished = crate::scheduled::awaits_regions(&self.handle).await;
+        anyhow::ensure!(!is_unfinished, "the cluster has not finished the restore of the regions");
         Ok(self.connect().await?)
-    }
-
-    /// Connects for changes that need the role `root`. Only this member's own store takes its
-    /// certificate in place of that.
-    pub(crate) async fn connect_as_operator(&self) -> Result<ClusterClient, Error> {
-        let dialer = Arc::new(OwnStore(self.dialer.clone()));
-        ClusterClient::connect(dialer, &self.own_urls, START_WAIT_MAX).await
     }
 
     /// This member's URLs first; the others are for a member without a store.
@@ -56,19 +46,5 @@ impl OwnCluster {
         let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
         let others = urls.filter(|url| !self.own_urls.contains(url));
         self.own_urls.iter().cloned().chain(others).collect()
-    }
-}
-
-/// Keeps PD's calls at the store that was dialed.
-#[derive(Debug)]
-struct OwnStore(DirectDialer);
-
-impl Dialer for OwnStore {
-    fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
-        self.0.dial(url)
-    }
-
-    fn follows_leader(&self) -> bool {
-        false
     }
 }

@@ -131,7 +131,9 @@ impl Regions {
 
     /// Those of a restore count, so that a history which lacks them does not pass for whole.
     fn has_regions(&self) -> bool {
-        self.shared.has_stores() || (self.is_restored && self.pending.exists())
+        self.shared.has_stores()
+            || self.shared.handle.unfinished_restore().loader.is_some()
+            || (self.is_restored && self.pending.exists())
     }
 
     /// The history, while this member leads a cluster with regions.

@@ -1,4 +1,5 @@
-//! Waits for another member to load the regions of a restore.
+//! Waits for another member to load the regions of a restore below feature level 8, where no
+//! replicated fact says that they are missing.
 //!
 //! Until then this member has a note in the place of the regions' file, and so saves no backup that
 //! passes for whole. The note outlasts the other member, whose loss would otherwise hide that the
@@ -10,6 +11,7 @@ use anyhow::Context;
 use quorate_duties::codes::members::RESTORE_UNFINISHED;
 use quorate_duties::{ProcessHealth, Severity, Subsystem};
 use quorate_etcd_api::{backend::Backend, examination::REPORT_QUESTION};
+use quorate_etcd_kv::FEATURE_LEVEL_RESTORE_GATE;
 use quorate_etcd_server::Handle;
 use quorate_raft::NodeId;
 use tokio::task::JoinSet;
@@ -20,11 +22,15 @@ use super::health::BackupHealth;
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 const LOST_REMEDY: &str = "Look whether TiKV's API has the backup's keys. If it has, or you can do \
     without them, delete that file on each member. Otherwise keep clients away, and restore all \
-    members again from the same backup, with a new initial-cluster-token.";
+    members again from the same backup.";
 
-/// Whether a peer reports an unfinished restore. A member that has joined since has no note. It
-/// waits only for a majority's answers, so that a dead member delays no backup.
-pub(crate) async fn is_unfinished_at_peers(handle: &Handle) -> bool {
+/// Whether the cluster waits for restored regions. Without the replicated fact the peers are asked,
+/// since a member that has joined has no note. Only a majority's answers are awaited, so that a dead
+/// member delays no backup.
+pub(crate) async fn awaits_regions(handle: &Handle) -> bool {
+    if handle.reader().feature_level().is_ok_and(|level| level >= FEATURE_LEVEL_RESTORE_GATE) {
+        return handle.unfinished_restore().loader.is_some();
+    }
     let members = handle.members();
     let own = handle.identity().member_id;
     let peers = members.iter().filter(|it| it.id != own && !it.is_learner);
@@ -93,7 +99,7 @@ impl AwaitedRestore {
         // The list is empty until the member has opened its state.
         let finding = if members.is_empty() || members.iter().any(|it| it.id == loader) {
             finding(format!("The regions are not restored yet: member {loader:x} is to load them."))
-                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again, with a new initial-cluster-token.")
+                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again.")
         } else {
             finding(format!(
                 "Member {loader:x} has left before it was seen to load the regions, as {note} notes."

@@ -50,7 +50,7 @@ impl Series {
 #[derive(Debug, Default)]
 pub(super) struct BackupHealth {
     /// The schedule of `keys` writes full copies, which hold the regions too.
-    has_copies: bool,
+    pub(super) has_copies: bool,
     /// Why old copies were not removed after the last one.
     expiry: Mutex<Option<String>>,
     /// The earlier copies that cannot be read back.

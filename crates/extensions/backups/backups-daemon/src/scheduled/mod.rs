@@ -42,10 +42,11 @@ use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
 use quorate_host::{RecoveredIdentity, wall_clock};
 use quorate_tikv_backup::RegionBackupSeries;
+use quorate_tikv_client::LocalDialer;
 use quorate_vfs::{RealVfs, Vfs};
 
 pub(crate) use self::{
-    awaited::is_unfinished_at_peers,
+    awaited::awaits_regions,
     early::EarlyBackup,
     repository::{named_by as repository_at, writer_of},
 };
@@ -78,6 +79,12 @@ trait SavedMember: Backend {
     /// Warns if a backup of the keys alone leaves data out.
     fn warn_of_regions(&self) {}
 
+    /// Whether a backup must wait for a restore. A loose file cannot say that it lacks regions, and
+    /// would take the place of one that has them.
+    fn awaits_restore(&self, _is_loose: bool) -> bool {
+        false
+    }
+
     /// Refuses a state that is not complete.
     fn check_complete(&self, _state: &Reader) -> anyhow::Result<()> {
         Ok(())
@@ -103,6 +110,13 @@ impl SavedMember for Handle {
         self.warn_if_backup_lacks_regions();
     }
 
+    fn awaits_restore(&self, is_loose: bool) -> bool {
+        let reader = self.reader();
+        let restore = reader.unfinished_restore();
+        // A member that joins learns the fact with its first state.
+        reader.applied().index == 0 || restore.awaits_members || (is_loose && restore.stands())
+    }
+
     fn check_complete(&self, state: &Reader) -> anyhow::Result<()> {
         Ok(self.refuse_if_loading(state)?)
     }
@@ -119,12 +133,13 @@ pub(super) fn begin(
     cluster: &Arc<Cluster>,
     early: &Arc<EarlyBackup>,
     metrics: &Arc<Metrics>,
+    store: Option<LocalDialer>,
 ) -> anyhow::Result<()> {
     let url =
         crate::schedule(config).dir.as_deref().map(repository::named_by).transpose()?.flatten();
     let health = Arc::new(BackupHealth::new(url.is_some()));
     if restore::is_pending(config, handle) {
-        restore::begin(config, handle, Arc::clone(&health))?;
+        restore::begin(config, handle, store, Arc::clone(&health))?;
     }
     // Only now, since the other members take a report without the restore for its end.
     metrics.subsystems.register(Arc::clone(&health) as _);
@@ -263,6 +278,9 @@ impl<M: SavedMember> Freshness<M> {
             };
             if pause == interval && !is_early {
                 self.handle.await_trough(interval);
+            }
+            while self.handle.awaits_restore(!self.health.has_copies) {
+                thread::sleep(SERVING_PAUSE);
             }
             let seconds = wall_clock().as_secs();
             let begun = Instant::now();

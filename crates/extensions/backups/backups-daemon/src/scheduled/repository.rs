@@ -118,11 +118,12 @@ impl<M: SavedMember> CopySchedule<M> {
         let timeline = self.timeline(&runtime)?;
         self.check_encryption(timeline.as_ref())?;
         let has_stores = self.config.data_dir.join(PENDING_REGIONS).exists()
+            || handle.reader().unfinished_restore().loader.is_some()
             || !matches!(handle.reader().store_table(), Ok(None))
             || self
                 .regions
                 .as_ref()
-                .is_some_and(|it| runtime.block_on(super::is_unfinished_at_peers(&it.handle)));
+                .is_some_and(|it| runtime.block_on(super::awaits_regions(&it.handle)));
         let mut out = self.begin_copy()?;
         let mut facts = FullCopy { timeline, ..FullCopy::default() };
         let Some(cluster) = self.regions.as_ref().filter(|_| has_stores) else {

@@ -1,12 +1,15 @@
 //! Loads the regions that `quorate backup restore` has left in this member's directory.
 //!
-//! The member restores the file as a client of its own cluster. That writes only into a cluster
+//! The member restores the file through its own store, in the process. That writes only into a cluster
 //! without keys, or continues the same restore, so a restart is safe at any point. The file is a
 //! copy, and is deleted once all of it is verified. The backup's settings and zone rules come
 //! first, since they decide how regions are split and placed.
 //!
 //! If the restore finds keys that are not from the backup, it stays stopped, even after a restart:
-//! clients use the cluster, and another run would overwrite their values.
+//! clients use the cluster, and another run would overwrite their values. From feature level 8 on,
+//! clients are refused until this member has cleared the cluster's [`UnfinishedRestore`].
+//!
+//! [`UnfinishedRestore`]: quorate_etcd_kv::UnfinishedRestore
 
 use std::{
     fs::{self, File},
@@ -18,15 +21,15 @@ use std::{
     time::Duration,
 };
 
-use crate::OwnCluster;
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS, awaited_regions};
-use quorate_duties::Severity;
 use quorate_duties::codes::members::RESTORE_UNFINISHED;
+use quorate_duties::{HealthFinding, Severity};
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES};
+use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, UNFINISHED_RESTORE_SETTING};
 use quorate_etcd_server::{Handle, ServerConfig};
-use quorate_tikv_backup::{CheckedBackup, ClusterClient, Error};
+use quorate_tikv_backup::{CheckedBackup, ClusterClient, Error, TransferPace};
+use quorate_tikv_client::LocalDialer;
 use quorate_vfs::{RealVfs, Vfs};
 use serde_json::{Value, json};
 
@@ -34,6 +37,17 @@ use super::{awaited::AwaitedRestore, health::BackupHealth};
 
 /// The pause before another try.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two looks at the cluster's state and at the file.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// The time that one try waits for the store to open and for placement to have a leader.
+const START_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The regions that are written at a time. No client competes with the load.
+const LOAD_CONCURRENCY: usize = 4;
+
+const GIVEN_UP: &str = "an operator has let clients in without this member's load";
+const GIVEN_UP_REMEDY: &str = "If the regions were restored by hand, or you can do without them, \
+    delete that file. Otherwise stop the clients, and run `quorate ctl region backup restore FILE` \
+    first.";
 
 /// The file that keeps a restore stopped. It holds the reason.
 pub(super) const STOPPED_RESTORE: &str = "restore.stopped";
@@ -56,6 +70,7 @@ fn is_loader(handle: &Handle) -> bool {
 pub(super) fn begin(
     config: &ServerConfig,
     handle: &Handle,
+    store: Option<LocalDialer>,
     health: Arc<BackupHealth>,
 ) -> anyhow::Result<()> {
     let path = config.data_dir.join(PENDING_REGIONS);
@@ -64,13 +79,13 @@ pub(super) fn begin(
     }
     let restore = PendingRestore {
         path,
-        has_store: config.features().has(quorate_duties::Feature::Regions),
+        store,
         given_flags: crate::schedule(config).given_flags.clone(),
         level: config.new_cluster_level.max(FEATURE_LEVEL_STORES),
-        cluster: OwnCluster::new(config, handle),
+        handle: handle.clone(),
         health,
     };
-    restore.report("the member is starting");
+    restore.report("the member waits for the others");
     thread::Builder::new()
         .name("restore".into())
         .spawn(move || restore.run())
@@ -80,11 +95,12 @@ pub(super) fn begin(
 
 struct PendingRestore {
     path: PathBuf,
-    has_store: bool,
+    /// `None` without `--tikv`.
+    store: Option<LocalDialer>,
     /// The settings that this member's flags give. They prevail over the backup's.
     given_flags: Vec<&'static str>,
     level: u8,
-    cluster: OwnCluster,
+    handle: Handle,
     health: Arc<BackupHealth>,
 }
 
@@ -96,7 +112,14 @@ impl PendingRestore {
         let mut logged = String::new();
         // An operator who restores by hand, or gives up, deletes the file.
         while !matches!(self.path.try_exists(), Ok(false)) {
-            if !is_refused && self.cluster.handle.serves() {
+            if !self.handle.serves() || self.handle.lacks_restored_majority() {
+                thread::sleep(POLL_PAUSE);
+                continue;
+            }
+            if self.is_given_up() {
+                *self.health.restore.lock() =
+                    Some(self.finding(GIVEN_UP).with_remedy(GIVEN_UP_REMEDY));
+            } else if !is_refused {
                 let Err(error) = self.attempt() else { break };
                 is_refused = error.downcast_ref().is_some_and(needs_operator);
                 if let Err(error) = note_stop(&note, &error) {
@@ -121,7 +144,7 @@ impl PendingRestore {
     /// Clears this member's part of the replicated fact. The file goes first, so that a crash in
     /// between cannot lead to a second load.
     fn finish(&self) {
-        let handle = &self.cluster.handle;
+        let handle = &self.handle;
         while is_loader(handle) {
             let clear = || {
                 let reader = handle.reader();
@@ -136,10 +159,21 @@ impl PendingRestore {
         }
     }
 
-    fn report(&self, state: &str) {
+    /// Whether the cluster has waited for this member, and does so no longer. Clients may then have
+    /// written keys, or have deleted those of a restore by hand.
+    fn is_given_up(&self) -> bool {
+        let setting = self.handle.reader().setting(UNFINISHED_RESTORE_SETTING);
+        setting.is_ok_and(|it| it.version > 0) && !is_loader(&self.handle)
+    }
+
+    fn finding(&self, state: &str) -> HealthFinding {
         let state = quorate_tikv_backup::RegionArchive::without_keys(state);
         let what = format!("The regions in {} are not restored yet: {state}.", self.path.display());
-        let mut finding = RESTORE_UNFINISHED.finding(Severity::Critical, what);
+        RESTORE_UNFINISHED.finding(Severity::Critical, what)
+    }
+
+    fn report(&self, state: &str) {
+        let mut finding = self.finding(state);
         if self.path.with_file_name(STOPPED_RESTORE).exists() {
             finding = finding.with_remedy(STOPPED_REMEDY);
         }
@@ -155,7 +189,7 @@ impl PendingRestore {
         };
         let settings = pending.get("settings").and_then(Value::as_object);
         let (settings, rules) = settings.zip(pending.get("rules")).context("it is incomplete")?;
-        if self.cluster.handle.reader().feature_level()? < FEATURE_LEVEL_RECOVERY {
+        if self.handle.reader().feature_level()? < FEATURE_LEVEL_RECOVERY {
             tracing::warn!(
                 "this feature level has no replicated settings: the members' flags count"
             );
@@ -171,19 +205,25 @@ impl PendingRestore {
         Ok(path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?)
     }
 
+    async fn until_given_up(&self) {
+        while !self.is_given_up() {
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
+
     fn attempt(&self) -> anyhow::Result<()> {
-        ensure!(self.has_store, "this member runs without --tikv");
+        let LocalDialer(store) = self.store.clone().context("this member runs without --tikv")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let outcome = runtime.block_on(async {
-            let handle = &self.cluster.handle;
+        let load = async {
+            let handle = &self.handle;
             // The restore of release 0.2.0 leaves a directory at the first level.
             if handle.reader().feature_level()? < FEATURE_LEVEL_STORES {
                 let raised = handle.raise_level_after_restore(self.level).await;
                 raised.map_err(|error| anyhow!("all members must run: {error}"))?;
             }
-            let cluster = self.cluster.connect_as_operator().await?;
-            // Fails at once if this client is refused, before the whole file is read.
-            cluster.unfinished_restore().await?;
+            let cluster =
+                ClusterClient::connect(store, &["this member".into()], START_WAIT_MAX).await?;
+            let cluster = cluster.with_pace(TransferPace::new(LOAD_CONCURRENCY, 0));
             let settings = self.path.with_file_name(PENDING_SETTINGS);
             Box::pin(self.load_settings(&cluster, &settings)).await.with_context(|| {
                 format!(
@@ -194,6 +234,12 @@ impl PendingRestore {
             self.report("they are being written");
             let mut backup = CheckedBackup::open(&self.path, &|_| {})?;
             anyhow::Ok(Box::pin(backup.restore(&cluster, false, &|_| {})).await?)
+        };
+        let outcome = runtime.block_on(async {
+            tokio::select! {
+                outcome = Box::pin(load) => outcome,
+                () = self.until_given_up() => Err(anyhow!(GIVEN_UP)),
+            }
         })?;
         fs::remove_file(&self.path).context("they are verified, but the file cannot be deleted")?;
         self.path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?;

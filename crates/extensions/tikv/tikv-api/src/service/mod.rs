@@ -30,6 +30,7 @@ use quorate_tikv_proto::fields::MessageFields;
 use quorate_tikv_proto::kvrpcpb::{
     GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, StoreSafeTsResponse,
 };
+use quorate_tikv_region::StoreId;
 use quorate_tikv_txn::{KvMethod, KvResponse};
 
 use crate::{
@@ -43,6 +44,8 @@ const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// The most keys, pairs or mutations in a request, or in a batch of them. Each takes about 100
 /// bytes once decoded, however few it took on the wire.
 const REQUEST_FIELDS_MAX: usize = 1 << 20;
+
+const UNKNOWN_OUTCOME: &str = "the outcome is unknown: the write may have taken effect, or may yet";
 
 /// The handling of a `tikvpb.Tikv` method.
 #[derive(Clone, Copy, Debug)]
@@ -102,12 +105,17 @@ static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
 
 /// TiKV's service for the client port. It holds each request to the rights that `access` gives.
 pub fn tikv_service(store: Arc<TikvStore>, access: Arc<dyn StoreAccess>) -> Arc<dyn Service> {
-    Arc::new(TikvService {
-        store,
-        access,
-        limits: SharedLimits::new(),
-        feedbacks: AtomicU64::new(0),
-    })
+    Arc::new(TikvService::new(store, access))
+}
+
+/// The same for a client in this process, which reaches no other store by itself: a unary request
+/// for another store goes there over the stores' own connections. No request for keys is held to
+/// any rights.
+pub fn relaying_tikv_service(
+    store: Arc<TikvStore>,
+    access: Arc<dyn StoreAccess>,
+) -> Arc<dyn Service> {
+    Arc::new(TikvService { relays: true, ..TikvService::new(store, access) })
 }
 
 #[derive(Debug)]
@@ -116,6 +124,7 @@ struct TikvService {
     access: Arc<dyn StoreAccess>,
     limits: SharedLimits,
     feedbacks: AtomicU64,
+    relays: bool,
 }
 
 /// The methods of [`tikv_service`], for a server that listens before its store is open.
@@ -147,6 +156,9 @@ impl Service for TikvService {
         let indexed = METHODS.get(call.method_index()).filter(|(known, _)| known == path);
         let known = indexed.or_else(|| METHODS.iter().find(|(known, _)| known == path));
         let reply = match known.map_or(Handler::Refused, |(_, handler)| *handler) {
+            Handler::Kv(method) if self.relays => {
+                return Box::pin(async move { self.relay(method, call).await });
+            }
             Handler::Kv(method) => {
                 return Box::pin(async move {
                     inline::drive(&self.store.handle, std::pin::pin!(self.unary(method, call)))
@@ -224,6 +236,26 @@ impl Service for TikvService {
 }
 
 impl TikvService {
+    fn new(store: Arc<TikvStore>, access: Arc<dyn StoreAccess>) -> Self {
+        let feedbacks = AtomicU64::new(0);
+        Self { store, access, limits: SharedLimits::new(), feedbacks, relays: false }
+    }
+
+    /// Answers a request at the store that its context names.
+    async fn relay(&self, method: KvMethod, mut call: GrpcCall) -> Result<CallReply, Status> {
+        let encoded = call.message_bytes().await?;
+        let request = method.decode(encoded.clone());
+        let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
+        let named = request.context().and_then(|it| u32::try_from(it.peer?.store_id).ok());
+        let unknown = || Status::unavailable(UNKNOWN_OUTCOME);
+        let Some(other) = named.map(StoreId).filter(|it| *it != self.store.handle.store()) else {
+            let response = self.store.execute(request, None).await;
+            return reply(&response.map_err(|UnknownOutcome| unknown())?, &call);
+        };
+        let response = self.store.relay(other, method, encoded).await.ok_or_else(unknown)?;
+        Ok(framed(response.len(), |out| out.extend_from_slice(&response)))
+    }
+
     async fn unary(&self, method: KvMethod, mut call: GrpcCall) -> Result<CallReply, Status> {
         let request = call.message_bytes().await?;
         if request.len() > REQUEST_FIELDS_MAX {
@@ -239,11 +271,7 @@ impl TikvService {
         let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
         let budget = ClientBudget::of_call(&call.connection().account);
         let response = self.execute(request, request_bytes, call.connection(), &budget).await;
-        let response = response.map_err(|UnknownOutcome| {
-            Status::unavailable(
-                "the outcome is unknown: the write may have taken effect, or may yet",
-            )
-        })?;
+        let response = response.map_err(|UnknownOutcome| Status::unavailable(UNKNOWN_OUTCOME))?;
         reply(&response, &call)
     }
 

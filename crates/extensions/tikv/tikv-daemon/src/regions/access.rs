@@ -92,6 +92,11 @@ impl Access {
         }
     }
 
+    /// Whether the cluster's restore is unfinished, so that a client would see only a part of the data.
+    pub(super) fn is_restoring(&self) -> bool {
+        self.cluster.is_restoring()
+    }
+
     /// Whether a change by this client needs a user that only a member can identify.
     pub(super) fn needs_user(&self, client: &ClientInfo) -> bool {
         self.cluster.auth() == AuthState::On && !self.is_operator(client)
@@ -279,6 +284,10 @@ mod tests {
 
         fn has_tenants(&self) -> bool {
             true
+        }
+
+        fn is_restoring(&self) -> bool {
+            false
         }
 
         fn members(&self) -> Vec<Member> {

@@ -122,6 +122,7 @@ impl StoreAdmission {
                         feature_level: handle.reader().feature_level()?.into(),
                         auth_revision: auth.revision(),
                         has_limits: auth.tenants().divides_resources(),
+                        is_restoring: handle.unfinished_restore().stands(),
                     }));
                 }
                 JoinDecision::Refuse(reason) => return Ok(StoreAnswer::Refused(reason)),

@@ -46,6 +46,9 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
         false
     }
 
+    /// Whether the restore that made the cluster is unfinished. Called for every client request.
+    fn is_restoring(&self) -> bool;
+
     /// etcd's members.
     fn members(&self) -> Vec<Member>;
 

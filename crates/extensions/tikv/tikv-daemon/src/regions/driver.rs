@@ -237,7 +237,7 @@ impl Driver {
         let mut settings = None;
         let began = runtime.now();
         let mut steps = Steps::new(&handle, &self.directory);
-        while self.wakeups.pause().await? {
+        while self.pause(&tikv).await? {
             if let Some(newer) = self.cluster.newer_table(&table)? {
                 table = newer;
                 self.follow(&agent, &table);
@@ -286,6 +286,16 @@ impl Driver {
         }
         drop(running);
         Ok(())
+    }
+
+    /// As [`Wakeups::pause`]. The loader of a restore sends one request after another, and would
+    /// wait two ticks for each.
+    async fn pause(&self, tikv: &TikvStore) -> Result<bool, StoreError> {
+        tokio::select! {
+            biased;
+            goes_on = self.wakeups.pause() => goes_on,
+            never = tikv.serve_peers(), if self.cluster.is_restoring() => match never {},
+        }
     }
 
     fn follow(&self, agent: &PdAgent, table: &StoreTable) {

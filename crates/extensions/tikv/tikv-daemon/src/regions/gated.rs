@@ -13,11 +13,15 @@ use quorate_rpc::{
     grpc::{CallReply, GrpcCall},
 };
 use quorate_tikv_pd::{PdAccessCheck, RouteSpec, StoreAccess};
+use quorate_tikv_proto::RESTORE_HEADER;
 
 use super::gate::{Backends, Gate};
 
 /// The characters of a user, a path, a body or an error in an audit line.
 const AUDITED_CHARS_MAX: usize = 512;
+
+const RESTORE_UNFINISHED: &str = "the restore is unfinished: TiKV's API is served once the members \
+                                  have joined and the regions are loaded; see `quorate ctl doctor`";
 
 /// PD's and TiKV's services.
 pub(super) fn services(gate: &Arc<Gate>) -> Vec<Arc<dyn Service>> {
@@ -63,6 +67,14 @@ fn is_change(rules: Rules) -> bool {
             | Permission::StoreMaintenance
             | Permission::StoreBackup
     )
+}
+
+/// Whether a call is refused while a restore is unfinished. Operators still see and steer placement.
+/// No timestamp is given out, since a transaction that began now would not see the restored keys.
+fn awaits_restore(method: &MethodSpec) -> bool {
+    let is_lookup =
+        matches!(method.rules.permission, Permission::StoreLookup | Permission::StoreMonitor);
+    method.path == "/pdpb.PD/Tso" || !(is_lookup || is_change(method.rules))
 }
 
 impl Gated {
@@ -120,6 +132,12 @@ impl Service for Gated {
 
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
         let MethodSpec { rules, kind, .. } = *call.method();
+        if self.gate.access.is_restoring()
+            && awaits_restore(call.method())
+            && !call.metadata.contains_key(RESTORE_HEADER)
+        {
+            return Box::pin(async { Err(Status::unavailable(RESTORE_UNFINISHED)) });
+        }
         // An admitted client's usual call needs neither a user nor a future of its own.
         if let Some(backends) = self.gate.opened()
             && !is_change(rules)
@@ -284,6 +302,14 @@ fn refusal(status: &Status) -> Response<ReplyBody> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unfinished_restore_refuses_keys_and_timestamps_but_no_lookup() {
+        assert!(quorate_tikv_api::tikv_service_spec().methods.iter().all(awaits_restore));
+        let pd = quorate_tikv_pd::pd_service_spec().methods;
+        let awaits = |name| awaits_restore(pd.iter().find(|it| it.name() == name).unwrap());
+        assert_eq!(["Tso", "GetMembers", "GetAllStores"].map(awaits), [true, false, false]);
+    }
 
     #[test]
     fn audited_body_is_cut_and_cannot_be_padded_away() {

@@ -72,7 +72,8 @@ impl MemberStore<'_> {
         let mut serves_since = None;
         let mut has_warned = false;
         while self.driver.wakeups.pause().await? {
-            if !self.handle.serves() {
+            // Regions that one restored member founded alone would have no second replica.
+            if !self.handle.serves() || self.handle.lacks_restored_majority() {
                 continue;
             }
             let level = self.handle.reader().feature_level()?;
@@ -264,9 +265,15 @@ impl MemberStore<'_> {
         let members = self.handle.members().into_iter();
         let voters = members.filter(|it| !it.is_learner && !NodeId(it.id).is_witness());
         let identity = self.handle.membership();
-        let voters = voters.map(|member| member.id).collect();
-        let members =
-            initial_members(identity.me.0, voters, crate::settings(&self.driver.config).replicas);
+        let mut voters: Vec<_> = voters.map(|member| member.id).collect();
+        let replicas = crate::settings(&self.driver.config).replicas;
+        if self.handle.unfinished_restore().awaits_members {
+            // The members that are still joining would otherwise get every loaded region as a
+            // snapshot. They are a minority, so the regions do not wait for them.
+            let joining = self.handle.awaiting_vote().into_iter().filter(|it| !it.is_witness());
+            voters.extend(joining.take(replicas.saturating_sub(voters.len())).map(|it| it.0));
+        }
+        let members = initial_members(identity.me.0, voters, replicas);
         tracing::info!("this cluster has no stores; bootstrapping them with empty regions");
         Ok(StoreFounding { cluster_id: identity.cluster_id, nonce: self.driver.random()?, members })
     }
@@ -282,8 +289,9 @@ impl MemberStore<'_> {
 pub(super) struct AppliedState {
     handle: Handle,
     peers: Arc<dyn StorePeers>,
-    /// The applied index at the last check, whether authentication was on, and its revision.
-    seen: Mutex<(u64, (bool, u64))>,
+    /// The applied index at the last check, whether authentication was on, its revision, and whether
+    /// a restore was unfinished.
+    seen: Mutex<(u64, (bool, u64, bool))>,
     policy: Derived<Arc<Policy>>,
 }
 
@@ -321,6 +329,10 @@ impl StoreCluster for AppliedState {
     fn has_idle_setting(&self) -> bool {
         let auth = self.handle.users();
         auth.tenants().tikv_auth() && !auth.is_enabled()
+    }
+
+    fn is_restoring(&self) -> bool {
+        self.handle.unfinished_restore().stands()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -365,10 +377,12 @@ impl StoreCluster for AppliedState {
         Ok(self.handle.reader().store_table()?)
     }
 
-    /// Also prompts the joined stores to poll, if the table or the users have changed.
+    /// Also prompts the joined stores to poll, if the table or clients' access has changed.
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         let reader = self.handle.reader();
-        let now = (reader.applied().index, (reader.auth().is_enabled(), reader.auth().revision()));
+        let auth = reader.auth();
+        let access = (auth.is_enabled(), auth.revision(), reader.unfinished_restore().stands());
+        let now = (reader.applied().index, access);
         let before = std::mem::replace(&mut *self.seen.lock(), now);
         if before == now {
             return Ok(None);

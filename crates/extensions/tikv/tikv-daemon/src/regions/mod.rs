@@ -19,6 +19,7 @@
 //! | `access`, `users`, `member_certificates` | which clients are served, and their rights |
 //! | `gate` | the errors while the store is not open |
 //! | `gated` | the services behind the gate: each call's declared permission and audit |
+//! | `local` | the same services without the gate, for the loader of a restore |
 //! | `duties` | the store as a subsystem: findings, safe removals, space, settings |
 //! | `metrics` | the store's part of `/metrics` |
 
@@ -34,6 +35,7 @@ mod gate;
 mod gated;
 pub(super) mod joined;
 mod links;
+mod local;
 mod member;
 mod member_certificates;
 mod metrics;
@@ -53,6 +55,7 @@ use quorate_etcd_api::TikvSide;
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_rpc::Service;
 use quorate_tasks::Task;
+use quorate_tikv_client::LocalDialer;
 
 pub(crate) use self::admission::StoreAdmission;
 use self::{
@@ -151,6 +154,11 @@ impl Regions {
     /// PD's and TiKV's services, behind the gate.
     pub(super) fn services(&self) -> Vec<Arc<dyn Service>> {
         gated::services(&self.0.gate)
+    }
+
+    /// The way to the store from within its process.
+    pub(super) fn local_dialer(&self) -> LocalDialer {
+        LocalDialer(Arc::new(local::OwnStore(Arc::clone(&self.0.gate))))
     }
 
     /// Opens the store when the cluster allows it, and runs its timers until [`Self::stop`].

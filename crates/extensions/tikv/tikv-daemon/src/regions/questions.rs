@@ -116,6 +116,9 @@ pub(super) struct ClusterView {
     /// Whether the cluster has a quota or a rate.
     #[prost(bool, tag = "7")]
     pub(super) has_limits: bool,
+    /// Whether the restore that made the cluster is unfinished.
+    #[prost(bool, tag = "8")]
+    pub(super) is_restoring: bool,
 }
 
 /// An answer on the wire.

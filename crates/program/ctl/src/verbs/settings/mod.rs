@@ -7,6 +7,7 @@
 mod safety;
 pub mod storage;
 mod tikv_auth;
+pub mod unfinished_restore;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
@@ -16,7 +17,7 @@ use quorate_cli_common::{
     output,
 };
 use quorate_duties::{BackupPart, ProcessHealth, SettingOrigin};
-use quorate_etcd_kv::SettingRequest;
+use quorate_etcd_kv::{SettingRequest, UNFINISHED_RESTORE_SETTING};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -121,6 +122,9 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
     };
     if name == "archive-retention" {
         return Err(bad_arguments(ARCHIVE_RETENTION));
+    }
+    if name == UNFINISHED_RESTORE_SETTING {
+        return unfinished_restore::change(session, value.as_deref(), is_forced).await;
     }
     if name == tikv_auth::NAME {
         tikv_auth::change(session, value.as_deref(), is_forced).await?;

@@ -73,6 +73,10 @@ fn write(
     draft.manifest.warnings = [&cluster.member_problems[..], &cluster.store_problems].concat();
     let pending = cluster.pending_regions.iter().map(|path| path.display());
     draft.manifest.gaps.extend(pending.map(|it| format!("the regions in {it} are not loaded yet")));
+    let newest = cluster.members.last().map(|(.., member)| member.applied_state());
+    if let Some(loader) = newest.and_then(|state| state.unfinished_restore().loader) {
+        draft.manifest.gaps.push(format!("member {loader:x} has not loaded the restored regions"));
+    }
     let is_damaged = !cluster.member_problems.is_empty();
     if cluster.bft_members.is_empty() && !cluster.bft_states.is_empty() {
         cluster.bft_members = std::mem::take(&mut cluster.bft_states);

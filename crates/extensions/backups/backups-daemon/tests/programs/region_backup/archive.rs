@@ -198,18 +198,20 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     run(home, &format!("{restore} --accept-older")).unwrap();
 }
 
-fn refuses_to_repeat_a_restore_that_awaits_a_member(home: &Path, member: &str) {
+fn repeats_a_restore_that_awaits_a_member_with_another_bump(home: &Path, member: &str) {
     let listing = super::json(&run(home, "archive list archive -w json").unwrap());
     let first = listing["histories"][0]["name"].as_str().unwrap();
     let line = format!("backup restore copy --to-latest --history {first} {member} --data-dir new");
-    let refusal = wait_for(|| {
-        let _ = fs::remove_dir_all(home.join("new"));
-        run(home, &line).err().ok_or("the archive does not know the member yet")
+    wait_until("the restore warns of the awaited member", || {
+        let output = quorate().current_dir(home).args(line.split_whitespace()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        fs::remove_dir_all(home.join("new")).unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("its host --bump-revision 2000000000")
     });
-    assert!(refusal.contains("all hosts with --bump-revision 2000000000"), "{refusal}");
     let refusal = run(home, &format!("{line} --bump-revision 5000")).unwrap_err();
     assert!(refusal.contains("without its later writes"), "{refusal}");
     run(home, &format!("{line} --bump-revision 2000000000")).unwrap();
+    fs::remove_dir_all(home.join("new")).unwrap();
 }
 
 fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
@@ -224,7 +226,10 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     for (name, port) in ports {
         let peer = local_url(port + 1);
         let member = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
-        let line = format!("backup restore copy --to-latest {member} --bump-revision 5000");
+        // At this level, notes stand in for the replicated fact.
+        let line = format!(
+            "backup restore copy --to-latest {member} --bump-revision 5000 --feature-level 7"
+        );
         run(home, &format!("{line} --data-dir {name}")).unwrap();
     }
     for (name, port) in ports {
@@ -240,7 +245,7 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     }
     // One leads, and one follows.
     for member in &started {
-        refuses_to_repeat_a_restore_that_awaits_a_member(home, member);
+        repeats_a_restore_that_awaits_a_member_with_another_bump(home, member);
     }
     ctl_at_last(&running[0].1, &["member", "remove", &format!("{loader:x}")]);
     let doctor = || quorate().args(["ctl", "doctor", "--endpoints", &running[0].1]).output();
@@ -263,7 +268,7 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     let joins =
         format!("--initial-cluster={} --initial-cluster-state=existing", list.trim_matches('"'));
     let late = Program::server(home, "late", port, &format!("{joins} --data-dir=d {scheduled}"));
-    wait_logged(&home.join("late.log"), "another member has not finished the restore");
+    wait_logged(&home.join("late.log"), "the cluster has not finished the restore");
     drop((late, running));
     let again = format!("backup restore copy --to-latest --history {history} --data-dir again");
     assert!(run(home, &again).unwrap_err().contains("--skip-regions"));

@@ -6,6 +6,7 @@ mod cluster;
 mod copies;
 mod declarations;
 mod encrypted;
+mod others_join;
 mod reads;
 mod whole;
 

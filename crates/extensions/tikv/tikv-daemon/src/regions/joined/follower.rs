@@ -301,6 +301,10 @@ impl StoreCluster for Follower {
         self.feature_level() >= FEATURE_LEVEL_TENANTS
     }
 
+    fn is_restoring(&self) -> bool {
+        self.view.read().as_ref().is_some_and(|(view, _)| view.is_restoring)
+    }
+
     fn members(&self) -> Vec<Member> {
         self.view().map(|view| view.members.clone()).unwrap_or_default()
     }
