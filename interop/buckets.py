@@ -25,7 +25,7 @@ from harness import minio
 from harness.processes import listen_flags, until
 from sites import Proxy
 
-PATIENCE_SECONDS = 60
+PATIENCE_SECONDS = 90
 S3, S3_TLS, FILER, PROXY, SOURCE, RESTORED, BRIEF = 8333, 8334, 8888, 8400, 2379, 2479, 2579
 LOCKED, UNLOCKED = 2679, 2779
 TARGET = f"s3://backups/prod?credentials=keys&cacert=s3.crt&endpoint=https://127.0.0.1:{S3_TLS}"
@@ -145,7 +145,7 @@ def check_outages(quorate: Quorate, proxy: Proxy, is_silent: bool) -> None:
     proxy.is_cut = True
     for number, value in enumerate(LARGE):
         quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "put", f"large{number}", value)
-    recovers("(attempts: 5)", lambda: setattr(proxy, "is_cut", False))
+    recovers("(attempts: ", lambda: setattr(proxy, "is_cut", False))
     write_keys(READER_ID)
     recovers("403 AccessDenied", lambda: write_keys(KEY_ID))
     if is_silent:

@@ -103,6 +103,16 @@ pub enum Error {
         /// The target's answer, with the remedy.
         why: String,
     },
+    /// The object exists, but cannot be read until it is brought back from cold storage.
+    #[error("{name:?} in {place}: {why}")]
+    Cold {
+        /// The object.
+        name: String,
+        /// The bucket and its endpoint.
+        place: String,
+        /// The target's answer, with the remedy.
+        why: String,
+    },
     /// A bucket's endpoint, credentials or CAs are missing or unusable.
     #[error("{0}")]
     Settings(String),

@@ -120,13 +120,16 @@ impl Error {
 
     /// Whether one object cannot be used, which says nothing of the others.
     pub fn is_of_one_object(&self) -> bool {
-        use quorate_archive_target::Error::{Denied, Io, TooLarge};
+        use quorate_archive_target::Error::{Cold, Denied, Io, TooLarge};
         self.is_damage()
             || matches!(
                 self,
                 Self::Version { .. }
                     | Self::Target(
-                        Denied { action: "read", .. } | Io { action: "read", .. } | TooLarge(_)
+                        Denied { action: "read", .. }
+                            | Io { action: "read", .. }
+                            | Cold { .. }
+                            | TooLarge(_)
                     )
             )
     }

@@ -19,6 +19,7 @@ use std::{
     mem::take,
     sync::{
         Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
         mpsc::{self, RecvTimeoutError},
     },
     time::{Duration, Instant},
@@ -34,7 +35,7 @@ pub(crate) use self::location::Service;
 use self::{
     location::Environment,
     refusal::Answer,
-    stores::{BUCKET_SILENCE_MAX, Store},
+    stores::{BUCKET_RETRY_TIME, BUCKET_SILENCE_MAX, Store},
     transport::{EXCHANGE, Exchange, Failure, SILENT},
 };
 use crate::{Error, Page, Target};
@@ -50,6 +51,10 @@ pub(crate) struct Bucket {
     /// The endpoint and the bucket, for errors.
     place: String,
     silence_max: Duration,
+    retry_time: Duration,
+    /// The last call has used up its time. Until the bucket answers again, the next calls get
+    /// none, so that a command with many calls does not wait for one outage many times.
+    is_down: AtomicBool,
     /// Calls run on its thread, so that a caller may be inside another runtime. `None` only in the
     /// drop.
     runtime: Option<Runtime>,
@@ -83,6 +88,8 @@ impl Bucket {
             place: format!("bucket {} at {}", location.bucket, store.endpoint),
             prefix: location.prefix.clone(),
             silence_max: BUCKET_SILENCE_MAX,
+            retry_time: BUCKET_RETRY_TIME,
+            is_down: AtomicBool::new(false),
             runtime: Some(runtime.map_err(Error::Thread)?),
             store,
         })
@@ -101,7 +108,8 @@ impl Bucket {
         (action, name): (&'static str, &str),
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> Result<Option<(T, Answer)>, Error> {
-        let record = Arc::new(Mutex::new(Exchange::default()));
+        let retry_time = if self.is_down.load(Relaxed) { Duration::ZERO } else { self.retry_time };
+        let record = Arc::new(Mutex::new(Exchange { retry_time, ..Exchange::default() }));
         let (sender, result) = mpsc::channel();
         let work = Box::pin(async move { drop(sender.send(work.await)) });
         let work = EXCHANGE.scope(Arc::clone(&record), work);
@@ -120,11 +128,14 @@ impl Bucket {
         if let Some(task) = task.filter(|_| result.is_none()) {
             task.abort();
         }
-        let Exchange { identity_host, attempts, outcome, .. } = take(&mut *record.lock());
+        let exchange = take(&mut *record.lock());
+        self.is_down.store(result.is_none() || exchange.may_pass(), Relaxed);
+        let Exchange { identity_host, attempts, outcome, .. } = exchange;
         let repeated = |why: &str| format!("{why} (attempts: {attempts})");
         let why = match (result, outcome.map(|it| it.map(Answer::unbatched))) {
             (Some(Ok(value)), Some(Ok(answer))) => return Ok(Some((value, answer))),
             (_, Some(Err(Failure::Broken(why)))) => repeated(&why),
+            (_, Some(Err(Failure::Refused(why)))) => why,
             (_, Some(Err(Failure::TooLarge))) => return Err(Error::TooLarge(name.to_owned())),
             (_, Some(Ok(answer))) if !answer.status.is_success() && answer.is_transient() => {
                 repeated(&answer.summary())
@@ -136,9 +147,12 @@ impl Bucket {
             (_, Some(Ok(answer))) if answer.is_absent() => return Ok(None),
             (_, Some(Ok(answer))) if !answer.status.is_success() => {
                 let why = answer.explain(self.service, action);
+                let name = name.to_owned();
+                let place = self.place.clone();
+                if answer.is_cold() {
+                    return Err(Error::Cold { name, place, why });
+                }
                 if answer.is_denial() {
-                    let name = name.to_owned();
-                    let place = self.place.clone();
                     return Err(Error::Denied { action, name, place, why });
                 }
                 why

@@ -15,7 +15,7 @@ use super::location::Service;
 /// A clock that differs by more is named as the likely cause of a refusal.
 const SKEW_NAMED: Duration = Duration::from_mins(4);
 const CODE_BYTES_MAX: usize = 64;
-/// The longest pause that a server can ask for, so that all attempts fit into a call.
+/// The longest pause that a server can ask for, so that several attempts fit into a call.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
 /// A whole response.
@@ -76,6 +76,11 @@ impl Answer {
         }
     }
 
+    /// Whether the object is in a storage class that cannot be read at once. Google has none.
+    pub(super) fn is_cold(&self) -> bool {
+        matches!(self.code(), Some("InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated"))
+    }
+
     pub(super) fn retry_after(&self) -> Option<Duration> {
         let seconds = self.headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
         Some(Duration::from_secs(seconds).min(RETRY_AFTER_MAX))
@@ -90,6 +95,16 @@ impl Answer {
     pub(super) fn explain(&self, service: Service, action: &str) -> String {
         let status = self.status;
         let answer = self.summary();
+        if self.is_cold() {
+            let (tier, verb) = match service {
+                Service::Azure => ("the archive tier", "rehydrate it"),
+                Service::S3 | Service::Google => ("a storage class such as Glacier", "restore it"),
+            };
+            return format!(
+                "{answer}: the object is in cold storage ({tier}); {verb} with the provider's \
+                 tools, wait until that is done, and exempt the repository from the lifecycle rule"
+            );
+        }
         let is_denial = self.is_denial();
         let may_be_late = matches!(status.as_u16(), 400 | 403) && !is_denial;
         if let Some(skew) = self.skew().filter(|_| may_be_late) {

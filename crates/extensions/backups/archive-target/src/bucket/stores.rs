@@ -27,8 +27,12 @@ use super::{
     transport::Transport,
 };
 
-/// The attempts of one request.
-pub(super) const BUCKET_ATTEMPTS_MAX: usize = 5;
+/// A request whose failure may pass is repeated for this long after its first failure.
+pub(super) const BUCKET_RETRY_TIME: Duration = Duration::from_secs(50);
+/// The attempts of a request that has no such time, or has used it up.
+pub(super) const BUCKET_ATTEMPTS_MIN: usize = 5;
+/// The longest pause between two attempts, unless the server asks for a longer one.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
 /// A call ends once no byte of it has moved for this long, over all its attempts.
 pub(super) const BUCKET_SILENCE_MAX: Duration = Duration::from_secs(50);
 const DEFAULT_REGION: &str = "us-east-1";
@@ -82,8 +86,10 @@ fn built<T>(result: object_store::Result<T>) -> Result<T, String> {
 
 fn retries() -> RetryConfig {
     RetryConfig {
-        backoff: BackoffConfig::default(),
-        max_retries: BUCKET_ATTEMPTS_MAX - 1,
+        // Each pause is drawn up to `base` times the last one. With 2, they tend to shrink.
+        backoff: BackoffConfig { base: 3.0, max_backoff: BACKOFF_MAX, ..BackoffConfig::default() },
+        // The transport ends the attempts, since the library's time would include the transfer.
+        max_retries: usize::MAX,
         // A long transfer that breaks is repeated too.
         retry_timeout: Duration::from_hours(24),
     }

@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout_at};
 use super::{
     location::{BucketLocation, Environment},
     refusal::Answer,
+    stores::BUCKET_ATTEMPTS_MIN,
     upload::Upload,
 };
 use crate::OBJECT_BYTES_MAX;
@@ -60,6 +61,27 @@ pub(super) struct Exchange {
     pub(super) outcome: Option<Result<Answer, Failure>>,
     /// When a body last moved, in any request of the call.
     pub(super) moved: Option<Instant>,
+    /// The time for repeating a request whose failure may pass.
+    pub(super) retry_time: Duration,
+    /// When the first of these attempts failed.
+    pub(super) failed: Option<Instant>,
+}
+
+impl Exchange {
+    /// Whether the last request has failed in a way that may pass.
+    pub(super) fn may_pass(&self) -> bool {
+        match &self.outcome {
+            Some(Ok(answer)) => !answer.status.is_success() && answer.is_transient(),
+            Some(Err(failure)) => matches!(failure, Failure::Broken(_)),
+            None => false,
+        }
+    }
+
+    fn is_given_up(&self) -> bool {
+        let Some(failed) = self.failed else { return false };
+        let has_time = self.may_pass() && failed.elapsed() < self.retry_time;
+        self.attempts >= BUCKET_ATTEMPTS_MIN && !has_time
+    }
 }
 
 pub(super) enum Failure {
@@ -67,6 +89,8 @@ pub(super) enum Failure {
     TooLarge,
     /// No complete answer has come.
     Broken(String),
+    /// The request cannot be sent, and waiting does not help.
+    Refused(String),
 }
 
 #[derive(Clone)]
@@ -126,45 +150,53 @@ impl Transport {
 
     async fn recorded(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let record = EXCHANGE.try_with(Arc::clone).unwrap_or_default();
-        let (pause, attempts) = {
+        let failed = |kind, why: &str| Err(HttpError::new_boxed(kind, why.into()));
+        let pause = {
             let last = record.lock();
-            match &last.outcome {
-                Some(Ok(answer)) if answer.status.is_success() => (None, 0),
-                Some(Ok(answer)) => (answer.retry_after(), last.attempts),
-                Some(Err(_)) | None => (None, last.attempts),
+            if last.is_given_up() {
+                // The library does not repeat this kind, and the record keeps the real cause.
+                return failed(HttpErrorKind::Decode, "the attempts are used up");
             }
+            let answer = last.outcome.as_ref().and_then(|it| it.as_ref().ok());
+            answer.filter(|it| !it.status.is_success()).and_then(Answer::retry_after)
         };
         if let Some(pause) = pause {
             sleep(pause).await;
         }
         let aimed = self.aim(request.uri_mut());
         let host = request.uri().host().filter(|_| self.is_for_identity).map(str::to_owned);
-        let moved = record.lock().moved;
-        *record.lock() =
-            Exchange { identity_host: host, attempts: attempts + 1, outcome: None, moved };
+        {
+            let mut exchange = record.lock();
+            exchange.identity_host = host;
+            exchange.attempts = if exchange.failed.is_some() { exchange.attempts + 1 } else { 1 };
+            exchange.outcome = None;
+        }
         let outcome = match aimed {
             Ok(()) => self.send(request, &record).await,
             Err(failure) => Err(failure),
         };
-        let failed = |kind, why: &str| Err(HttpError::new_boxed(kind, why.into()));
         let result = match &outcome {
             Ok(answer) => Ok(for_library(answer)),
             Err(Failure::TooLarge) => failed(HttpErrorKind::Decode, "the answer is too large"),
             // The library repeats this kind, and every request here may be repeated.
             Err(Failure::Broken(why)) => failed(HttpErrorKind::Request, why),
+            Err(Failure::Refused(why)) => failed(HttpErrorKind::Decode, why),
         };
-        record.lock().outcome = Some(outcome);
+        let has_succeeded = outcome.as_ref().is_ok_and(|it| it.status.is_success());
+        let mut exchange = record.lock();
+        exchange.failed = exchange.failed.or(Some(Instant::now())).filter(|_| !has_succeeded);
+        exchange.outcome = Some(outcome);
         result
     }
 
     fn aim(&self, uri: &mut Uri) -> Result<(), Failure> {
         let Some(metadata) = &self.metadata else { return Ok(()) };
         if uri.scheme() != Some(&Scheme::HTTP) {
-            return Err(Failure::Broken("only the metadata service may be asked".into()));
+            return Err(Failure::Refused("only the metadata service may be asked".into()));
         }
         let mut parts = uri.clone().into_parts();
         parts.authority = Some(metadata.clone());
-        *uri = Uri::from_parts(parts).map_err(|error| Failure::Broken(error.to_string()))?;
+        *uri = Uri::from_parts(parts).map_err(|error| Failure::Refused(error.to_string()))?;
         Ok(())
     }
 
@@ -175,7 +207,7 @@ impl Transport {
     ) -> Result<Answer, Failure> {
         // A metadata service answers for the machine that connects, so no proxy may stand between.
         let is_direct = self.is_for_identity && request.uri().scheme() == Some(&Scheme::HTTP);
-        let client = self.shared.client(is_direct).map_err(|it| Failure::Broken(causes(&it)))?;
+        let client = self.shared.client(is_direct).map_err(|it| Failure::Refused(causes(&it)))?;
         let (head, body) = request.into_parts();
         let content = body.collect().await.map_err(|error| broken(&error))?.to_bytes();
         let mut request = client.request(head.method, head.uri.to_string()).headers(head.headers);
@@ -183,7 +215,10 @@ impl Transport {
             request = request.body(Body::wrap(Upload::new(content, Arc::clone(record))));
         }
         // The URL may hold a signature.
-        let failed = |error: reqwest::Error| Failure::Broken(causes(&error.without_url()));
+        let failed = |error: reqwest::Error| {
+            let failure = if is_untrusted(&error) { Failure::Refused } else { Failure::Broken };
+            failure(causes(&error.without_url()))
+        };
         let response = unless_silent(record, request.send()).await?.map_err(failed)?;
         let (head, mut body) = http::Response::from(response).into_parts();
         let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok());
@@ -300,6 +335,15 @@ impl HttpService for Transport {
 /// The library has taken the URL out of the error.
 fn broken(error: &HttpError) -> Failure {
     Failure::Broken(error.source().map_or_else(|| error.to_string(), causes))
+}
+
+/// Whether the server's certificate was refused.
+fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
+    // An I/O error does not give the error that it wraps as its source.
+    let wrapped = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+    matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
+        || wrapped.is_some_and(|it| is_untrusted(it))
+        || error.source().is_some_and(is_untrusted)
 }
 
 fn causes(error: &(dyn Error + 'static)) -> String {

@@ -10,7 +10,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use super::{stores::BUCKET_ATTEMPTS_MAX, *};
+use super::{stores::BUCKET_ATTEMPTS_MIN, *};
 use crate::{OBJECT_BYTES_MAX, TargetUrl, list_all};
 
 const SECRET: &str = "very-secret";
@@ -86,14 +86,49 @@ fn bucket_call_is_retried_a_bounded_number_of_times() {
                    5\r\nwhole\r\n0\r\n\r\n";
     let mut answers =
         vec![refusal(503, "SlowDown"), refusal(400, "RequestTimeout"), cut_short, chunked.into()];
-    answers.extend((0..BUCKET_ATTEMPTS_MAX).map(|_| refusal(500, "InternalError")));
-    let (target, requests) = scripted(answers);
+    answers.extend((0..BUCKET_ATTEMPTS_MIN).map(|_| refusal(500, "InternalError")));
+    let (mut target, requests) = scripted(answers);
+    target.retry_time = Duration::ZERO;
     assert_eq!(target.get("a/b").unwrap().unwrap(), "whole");
     let error = target.put("a/b", "content".into()).unwrap_err().to_string();
     assert!(error.ends_with("500 InternalError (attempts: 5)"), "{error}");
     let requests = requests.join().unwrap();
     assert_has(&requests[0], &["GET /bucket/pre/a/b HTTP", "Credential=id/"]);
     assert_has(&requests[4], &["content-md5: mgNkuembtIDdJeHwKEyFVQ==", "content-md5;"]);
+}
+
+#[test]
+fn outage_gets_its_full_time_once() {
+    let busy = |count| vec![refusal(503, "SlowDown"); count];
+    let outage = [busy(BUCKET_ATTEMPTS_MIN), vec![ok("1")]].concat();
+    let lasting = vec![refusal(501, "NotImplemented"); BUCKET_ATTEMPTS_MIN];
+    let answers = [busy(2 * BUCKET_ATTEMPTS_MIN), vec![ok("1")], outage, lasting].concat();
+    let (mut target, _) = scripted(answers);
+    target.retry_time = Duration::ZERO;
+    target.get("a").unwrap_err();
+    target.retry_time = BUCKET_RETRY_TIME;
+    assert_has(&target.get("a").unwrap_err().to_string(), &["(attempts: 5)"]);
+    for _ in 0..2 {
+        assert_eq!(target.get("a").unwrap().unwrap(), "1");
+    }
+    assert_has(&target.get("a").unwrap_err().to_string(), &["501 NotImplemented"]);
+}
+
+#[test]
+fn cold_storage_is_named_even_if_the_clocks_differ() {
+    let late = "date: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
+    for (service, status, code, advice) in [
+        (Service::S3, 403, "InvalidObjectState", "Glacier"),
+        (Service::Azure, 409, "BlobArchived", "rehydrate"),
+        (Service::Azure, 409, "BlobBeingRehydrated", "rehydrate"),
+    ] {
+        let body = format!("<Error><Code>{code}</Code></Error>");
+        let (mut target, _) = scripted(vec![answer(status, late, &body)]);
+        target.service = service;
+        let error = target.get("a").unwrap_err();
+        assert!(matches!(error, Error::Cold { .. }), "{error}");
+        assert_has(&error.to_string(), &[code, "cold storage", advice]);
+    }
 }
 
 #[test]

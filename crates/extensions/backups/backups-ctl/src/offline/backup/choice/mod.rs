@@ -67,10 +67,12 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
         return Ok(Choice::Copy(only));
     }
     let unreadable = unreadable_of(source, wanted.owner);
-    if let Some((name, _)) =
+    if let Some((name, why)) =
         unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0))
     {
-        bail!("the archive {name} cannot be read, and may have that restore point: {WAY_OUT}");
+        bail!(
+            "the archive {name} cannot be read, and may have that restore point ({why}): {WAY_OUT}"
+        );
     }
     let own = inventory.of_cluster(wanted.owner);
     let is_alone = own.len() + unreadable.len() + usize::from(source.has_undated) <= 1;
