@@ -4,22 +4,30 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_cli_common::CliError;
-use quorate_etcd_kv::{Reader, Store};
+use quorate_etcd_kv::{Reader, Store, Timeline, TimelineId, TimelineRequest};
 
 use crate::{
     args::bad_arguments,
     backup_keys::DecryptionArgs,
     backup_scratch::Scratch,
-    client::{channel::Channel, session::Pending},
+    client::{
+        channel::Channel,
+        session::{Pending, Session},
+    },
     slot::Slot,
 };
 
 pub(crate) static RESTORE_KEYS: Slot<RestoreKeys> = Slot::new();
 pub(crate) static FIND_ARCHIVE: Slot<FindArchive> = Slot::new();
 
-/// Restores a backup's keys below a directory.
-pub type RestoreKeys =
-    fn(&SourceArgs, Reach, &std::path::Path, BeforeCompaction<'_>) -> anyhow::Result<RestoredKeys>;
+/// Restores a backup's keys below a directory, for the cluster on a timeline if that is known.
+pub type RestoreKeys = fn(
+    &SourceArgs,
+    Option<&Timeline>,
+    Reach,
+    &std::path::Path,
+    BeforeCompaction<'_>,
+) -> anyhow::Result<RestoredKeys>;
 
 /// Reads the state before each compaction that a restore replays.
 pub type BeforeCompaction<'a> = &'a mut dyn FnMut(&Reader) -> anyhow::Result<()>;
@@ -93,6 +101,10 @@ pub struct RestoredKeys {
 /// A backup's record of its cluster.
 #[derive(Debug)]
 pub enum Origin {
+    /// The timelines show that it is of this cluster, or of one that this was restored from.
+    Own,
+    /// The timelines show that it is not. This is the backup's.
+    Other(TimelineId),
     /// The cluster's id.
     Cluster(u64),
     /// A file has only its members' ids, and perhaps none.
@@ -106,6 +118,15 @@ pub(crate) struct OpenBackup {
     _scratch: Scratch,
 }
 
+/// The cluster's timeline, if it has one and tells this user.
+pub(crate) async fn timeline_of(session: &Session, channel: &Channel) -> Option<Timeline> {
+    // In a signing cluster, one member's word must not steer an undo.
+    if session.signer.is_some() {
+        return None;
+    }
+    channel.unary(&TimelineRequest::default()).await.ok()?.timeline
+}
+
 impl SourceArgs {
     /// `--scratch-dir`, or its default.
     pub fn scratch_dir(&self) -> PathBuf {
@@ -114,23 +135,29 @@ impl SourceArgs {
 
     /// Restores the backup, if one is given. The caller must catch the signals that stop it, since
     /// the scratch space holds plaintext.
-    pub(crate) async fn open(&self, reach: Reach) -> Result<Option<OpenBackup>, CliError> {
-        Ok(self.restore(reach, (), |(), _| Ok(())).await?.1)
+    pub(crate) async fn open(
+        &self,
+        own: Option<Timeline>,
+        reach: Reach,
+    ) -> Result<Option<OpenBackup>, CliError> {
+        Ok(self.restore(own, reach, (), |(), _| Ok(())).await?.1)
     }
 
     /// Like [`Self::open`], and calls `visit` with states that together have every change after
     /// `since`, the oldest state first.
     pub(crate) async fn replay<T: Send + 'static>(
         &self,
+        own: Option<Timeline>,
         since: Option<PointInTime>,
         collected: T,
         visit: fn(&mut T, &Reader) -> anyhow::Result<()>,
     ) -> Result<(T, Option<OpenBackup>), CliError> {
-        self.restore(Reach::Changes(since), collected, visit).await
+        self.restore(own, Reach::Changes(since), collected, visit).await
     }
 
     async fn restore<T: Send + 'static>(
         &self,
+        own: Option<Timeline>,
         reach: Reach,
         mut collected: T,
         visit: fn(&mut T, &Reader) -> anyhow::Result<()>,
@@ -145,7 +172,9 @@ impl SourceArgs {
         let scratch = Scratch::new(&self.scratch_dir())?;
         let args = self.clone();
         let work = scratch.run(move |dir| {
-            let keys = restore(&args, reach, dir, &mut |state| visit(&mut collected, state))?;
+            let keys = restore(&args, own.as_ref(), reach, dir, &mut |state| {
+                visit(&mut collected, state)
+            })?;
             visit(&mut collected, &keys.store.reader())?;
             Ok((collected, keys))
         });

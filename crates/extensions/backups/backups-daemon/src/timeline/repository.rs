@@ -39,6 +39,10 @@ const LEGACY_REMEDY: &str = "If that backup is of this cluster, or of one that h
     claim: give each cluster its own `initial-cluster-token` or repository. If this cluster has \
     replaced lost data, restore that backup with `--history` or `--copy`.";
 
+const LOST_TOKEN_REMEDY: &str = "If this cluster has replaced that one, start its members with the \
+    former `initial-cluster-token`. To keep the new token, run `quorate ctl archive claim` here, and \
+    put that token into every saved configuration. If both clusters are in use, claim on the other.";
+
 /// A reason why a restore would not take this cluster's backups.
 struct Conflict {
     finding: HealthFinding,
@@ -144,6 +148,18 @@ impl Repository {
             return Ok(has_rival.then_some(Conflict { finding, ledger, disputes: Vec::new() }));
         };
         ledger.put(target, Record::of(own.clone()))?;
+        let lost_token = ledger.lost_token(&own).map(|former| {
+            let what = format!(
+                "In {}, this cluster came from one with {}, and runs with {}, so a restore with the \
+                 former token is refused.",
+                self.shown,
+                shown_token(former),
+                shown_token(&own.token)
+            );
+            let finding = BACKUP_RIVAL.finding(Severity::Warning, what);
+            let finding = finding.with_remedy(LOST_TOKEN_REMEDY);
+            Conflict { finding, ledger: Ledger::default(), disputes: Vec::new() }
+        });
         let what = match ledger.standing(&own) {
             Standing::Overruled => format!(
                 "another cluster has claimed the backups, so a restore passes over those of this \
@@ -158,9 +174,9 @@ impl Repository {
                     rivals.join(" and ")
                 )
             }
-            Standing::Production if self.is_clear_of_legacy.load(Relaxed) => return Ok(None),
+            Standing::Production if self.is_clear_of_legacy.load(Relaxed) => return Ok(lost_token),
             Standing::Production => {
-                let Some(writers) = cluster.writers()? else { return Ok(None) };
+                let Some(writers) = cluster.writers()? else { return Ok(lost_token) };
                 // A listing that fails is not repeated, since the restore checks the same.
                 self.is_clear_of_legacy.store(true, Relaxed);
                 let mut inventory = self.inventory(target)?;
@@ -168,7 +184,7 @@ impl Repository {
                     inventory.ledger.put(target, adoption)?;
                 }
                 let Some(other) = inventory.legacy_rival(&own, cluster.reader().revision()) else {
-                    return Ok(None);
+                    return Ok(lost_token);
                 };
                 self.is_clear_of_legacy.store(false, Relaxed);
                 let what = format!(
@@ -228,6 +244,10 @@ impl Repository {
             Place::Loose(folder) => Arc::new(Directory::new(folder.clone())),
         }
     }
+}
+
+fn shown_token(token: &str) -> String {
+    if token.is_empty() { "the default token".to_owned() } else { format!("the token {token:?}") }
 }
 
 /// A Byzantine-safe member that has joined may know no token, and takes the one that others wrote.

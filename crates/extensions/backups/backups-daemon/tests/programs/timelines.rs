@@ -461,3 +461,45 @@ fn outdated_description_is_refused_by_the_record_or_else_by_the_newest_backup() 
         restore("--description prod/description.yaml --decrypt-with prod/backup.key").unwrap();
     }
 }
+
+#[test]
+fn past_is_read_across_a_restore_and_a_successor_with_another_token_is_named() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let place = &places(home)[0];
+    let [old, new, staging, last] =
+        [("old", "prod"), ("new", "prod"), ("staging", "staging"), ("last", "prod")]
+            .map(|(name, token)| Host::new(home, name, token, place));
+    let said = |line: &str| {
+        let output = quorate().current_dir(home).args(line.split_whitespace()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let member = old.start();
+    old.save("first");
+    drop(member);
+    new.restore("saved --to-latest").unwrap();
+    let member = new.start();
+    new.save("second");
+    let listing = said("backup list saved");
+    let archive = listing.lines().filter_map(|it| it.strip_prefix("history ")).next_back().unwrap();
+    let archive = archive.split([':', ' ']).next().unwrap();
+    staging.restore(&format!("saved --to-latest --history {archive}")).unwrap();
+    let _staging = staging.start();
+    staging.save("foreign");
+
+    let ask = |host: &Host<'_>, line| said(&format!("ctl --endpoints {} {line}", host.endpoint));
+    let changes = ask(&new, "history key --values --from saved");
+    assert!(changes.contains("second") && !changes.contains("foreign"), "{changes}");
+    assert!(changes.contains("only the archive"), "{changes}");
+    assert!(ask(&new, "history key --values --from saved --since 1").contains("first"));
+    let preview = ask(&new, "undo key --from saved --to 2");
+    assert!(!preview.contains("ANOTHER CLUSTER"), "{preview}");
+
+    drop(member);
+    let dry = said(&format!(
+        "backup restore saved --to-latest --dry-run --config-file {}.yaml",
+        last.name
+    ));
+    assert!(dry.contains("has a newer backup") && dry.contains("has not read"), "{dry}");
+}

@@ -102,7 +102,7 @@ impl Backup {
 impl fmt::Display for Backup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, end, label, .. } = self;
-        let kind = if self.is_history { "history" } else { "copy" };
+        let kind = if self.is_history { "archive" } else { "full backup" };
         write!(f, "the {kind} {name} (revision {}{label})", end.revision)
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_etcd_kv::{Timeline, TimelineId};
 use quorate_sorted::SharedSort;
 
-use super::{Backup, Inventory, ancestry::has, legacy};
+use super::{Backup, Inventory, ancestry::has, ledger::came_from, legacy};
 use crate::{ClusterLabel, Goal, Point};
 
 /// The cluster that a restore's configuration describes.
@@ -98,6 +98,24 @@ impl Inventory {
         let selected = self.ledger.selected(owner.map(|it| it.label.token.as_str()));
         let is_own = |it: &&Backup| it.timeline.is_some_and(|id| selected.contains(&id));
         self.backups.iter().filter(is_own).chain(legacy::of_cluster(self, owner)).collect()
+    }
+
+    /// The newest backup of each cluster that came from the timeline of `chosen`, whatever its
+    /// token, and has gone on after it. Times only add to the result, which is for a warning.
+    pub fn successors(&self, chosen: &Backup) -> Vec<&Backup> {
+        let is_child = |it: &&Timeline| came_from(it, &chosen.name, chosen.timeline);
+        let ids: BTreeSet<_> = self.backups.iter().filter_map(|it| it.timeline).collect();
+        let newer = |id: TimelineId| {
+            let child = self.ledger.ancestry(self.ledger.timeline(id)?).find(is_child)?;
+            let newest = self.of_timeline(id).into_iter().max_by_key(|it| order(it.end))?;
+            let has_all = child.parent_revision >= chosen.end.revision;
+            (has_all || newest.end.time_ms > chosen.end.time_ms).then_some(newest)
+        };
+        let mut found: Vec<_> = ids.into_iter().filter_map(newer).collect();
+        // The ids ascend, so the last timeline of each lineage stays.
+        found.reverse();
+        found.dedup_by_key(|it| it.lineage());
+        found
     }
 
     /// The newest backup of each lineage of the cluster of `owner`, whichever is production. The

@@ -1,9 +1,44 @@
 //! The timelines that a repository knows of, and which of them is production.
 //!
-//! A token selects the timelines whose clusters have run with it. Among those of one lineage, the
-//! highest number is production. Four things leave that open: two timelines with that number, a
-//! lower one that was seen to serve after it had begun, a higher one that came from it and runs
-//! with another token, and another lineage. A claim ends the conflict, for its own token alone.
+//! A token selects the timelines whose clusters have run with it. Each restore begins a timeline
+//! with a higher number, so among those of one lineage the highest is production. Four things leave
+//! that open, and make the timelines *contenders*:
+//! 1. another lineage has the token, as after an empty bootstrap;
+//! 2. two timelines have the highest number, as a cluster and its clone do;
+//! 3. a lower one *disputes* it: its cluster was seen to serve after the higher one had begun;
+//! 4. a higher one of the lineage came from it and runs with another token, as a *stray*.
+//!
+//! A restore chooses only if there is one contender. A claim ends the conflict, for its own token.
+//!
+//! # An example
+//!
+//! `A1` is the timeline 1 of the lineage A, and every cluster has the token `prod`.
+//!
+//! | Event | New record | Contenders |
+//! |---|---|---|
+//! | The cluster is bootstrapped | `A1` | `A1` |
+//! | Its site fails, and it is restored elsewhere | `A2`, from `A1` | `A2` |
+//! | The old site boots again, and takes writes | `A1` disputes `A2` | `A1`, `A2` |
+//! | The operator claims on the new site | claim 1 by `A2` | `A2` |
+//! | The disks are lost, and an empty cluster starts | `B1` | `A2`, `B1` |
+//! | The operator restores `A2` by name | `A3`, from `A2` | `A3`, `B1` |
+//! | The operator claims on that cluster | claim 2 by `A3`, with the loser `B1` | `A3` |
+//!
+//! # Why not the newest backup
+//!
+//! After the third event `A1` may have the latest time, and after the fifth `B1` has it, although
+//! it is empty. Nor is the highest number enough: if the clients went back to the old site, the
+//! wanted writes are in `A1`. Only the operator knows, so the ledger records that there is a
+//! question, and later the answer. Records are only added, and their order does not matter, so
+//! clusters need no lock, and the records of a mirror can be merged with the original's.
+//!
+//! # What a token does not show
+//!
+//! A restore whose configuration has another token begins a new lineage. That is how staging gets
+//! production's data, and it looks the same if production itself gets a new token. So it makes no
+//! contender, and a restore only warns of [such a successor](super::Inventory::successors).
+//!
+//! `example_of_the_ledger` in `tests/timelines.rs` runs the example.
 
 use std::collections::BTreeSet;
 
@@ -202,6 +237,37 @@ impl Ledger {
         children().filter(|it| !settled.contains(&it.token.as_str())).map(|it| it.id).collect()
     }
 
+    /// The token that `own` was restored with and no longer runs with, if that makes a restore with
+    /// it refuse. A claim by `own` says that the change is meant.
+    pub fn lost_token(&self, own: &Timeline) -> Option<&str> {
+        let is_lost = |token: &&str| {
+            self.contenders(token).contains(&own.id) && self.strays(token).contains(&own.id)
+        };
+        self.tokens_of(own.parent?).into_iter().find(is_lost).filter(|_| !self.has_claimed(own))
+    }
+
+    /// `own`, its parent, and so on, as far as they are recorded. Lineages do not end it.
+    pub(super) fn ancestry<'a>(&'a self, own: &'a Timeline) -> impl Iterator<Item = &'a Timeline> {
+        let parent = |child: &&'a Timeline| self.timeline(child.parent?);
+        // The bound ends a cycle in forged records.
+        std::iter::successors(Some(own), parent).take(self.records.len() + 1)
+    }
+
+    /// Whether the state at `revision` of the backup `name`, which is of the timeline `id`, belongs
+    /// to the past of the cluster on `own`.
+    pub fn is_past_of(
+        &self,
+        own: &Timeline,
+        name: &str,
+        id: Option<TimelineId>,
+        revision: i64,
+    ) -> bool {
+        // A parent that the cluster has not superseded may have gone on beside it.
+        let began_after = |it: &Timeline| came_from(it, name, id) && revision <= it.parent_revision;
+        id.is_some_and(|id| id == own.id || supersedes(own.id, id))
+            || self.ancestry(own).any(began_after)
+    }
+
     /// The contenders that have run with the token.
     pub(super) fn contenders_with(&self, token: &str) -> Vec<TimelineId> {
         let remaining = self.remaining(token);
@@ -297,4 +363,9 @@ impl Ledger {
 
 fn supersedes(later: TimelineId, earlier: TimelineId) -> bool {
     later.lineage == earlier.lineage && later.number > earlier.number
+}
+
+/// Whether `child` began from the timeline `id`, or from the backup `name` if that has none.
+pub(super) fn came_from(child: &Timeline, name: &str, id: Option<TimelineId>) -> bool {
+    if id.is_some() { child.parent == id } else { child.source == name }
 }

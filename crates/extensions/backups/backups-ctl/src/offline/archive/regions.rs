@@ -162,7 +162,7 @@ impl RegionRestore {
                 )
             }
             Err(RegionMiss::NothingBefore) => {
-                ", or before. If the cluster stopped just after a restore, the history that it \
+                ", or before. If the cluster stopped just after a restore, the archive that it \
                  was restored from has all regions, but no later write: find it with `quorate \
                  backup list`, and give it as --history. Otherwise restore"
                     .to_owned()

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::encryption::Decrypt;
 use crate::loader::{Loader, skip_regions};
-use crate::offline::backup::description;
+use crate::offline::backup::restore::compare_archive;
 
 #[derive(Debug, Args)]
 #[command(
@@ -90,7 +90,7 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     surroundings.add_timelines(&Ledger::read(&*target).context("read the timelines")?);
     surroundings.add_source(Arc::clone(&target));
     let catalog = choose(&catalogs, args.goal.history.as_deref())?;
-    description::check_archive(&args.restore, url, catalog.history(), goal)?;
+    compare_archive(args, url, catalog.history(), goal)?;
     let point = RestorePoint { shown: url, target, catalog, goal };
     restore(args, member, point, &surroundings, &|_| Ok(()))
 }
@@ -104,7 +104,7 @@ pub(in crate::offline) struct RestorePoint<'a> {
     pub(in crate::offline) goal: Goal,
 }
 
-/// Makes all of a restore's decisions, and sets the bump of `member`. Returns the log index
+/// Makes the decisions of a restore that need no data, and sets the bump of `member`. Returns the log index
 /// and the description of the state that it would restore.
 pub(in crate::offline) fn resolve(
     args: &ArchiveRestoreArgs,

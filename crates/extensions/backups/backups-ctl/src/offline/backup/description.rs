@@ -36,22 +36,6 @@ pub(super) struct Restored<'a> {
     pub(super) is_dry: bool,
 }
 
-/// Checks `--description` against the repository at `location`, before a restore of `history`.
-pub(in crate::offline) fn check_archive(
-    args: &RestoreArgs,
-    location: &Path,
-    history: &str,
-    goal: Goal,
-) -> Result<()> {
-    if args.description_file().is_none() {
-        return Ok(());
-    }
-    let source = Source::open(location)?;
-    let backup = source.inventory.get(history);
-    let restored = Restored { backup, is_whole: goal == Goal::Latest, is_dry: false };
-    check(args, &[location], &[&source], restored)
-}
-
 /// Checks `--description` against the records at `places`. `sources` are those of them that have
 /// backups.
 pub(super) fn check(
@@ -178,7 +162,7 @@ fn load_records(args: &RestoreArgs, source: &Source, backup: &Backup) -> Result<
             let reach = Reach::State(Some(goal));
             keys::of_history(decryption, &**target, catalog, reach, scratch.path(), &mut |_| Ok(()))
         }
-        Choice::Copy(copy) => keys::of_copy(decryption, copy, scratch.path()),
+        Choice::Copy(copy) => keys::of_copy(decryption, copy, scratch.path()).map(|it| it.0),
     }?;
     Ok(Record::stored_in(keys.store.reader().auth()))
 }

@@ -142,12 +142,12 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
             for name in expired_copies(target, retention_ms, now_ms)? {
                 copies::remove(target, &name)
                     .with_context(|| format!("remove the full backup {name}"))?;
-                note(format!("the copy {name}"));
+                note(format!("the full backup {name}"));
             }
         }
         for history in histories {
             let expired = expire_history(Arc::clone(&deletes) as _, &history, retention_ms);
-            note(format!("the oldest part of the history {history}"));
+            note(format!("the oldest part of the archive {history}"));
             // One damaged history must not keep the others from expiring.
             failure =
                 failure.or(expired.with_context(|| format!("expire the archive {history}")).err());
@@ -157,7 +157,7 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
         let (abandoned, unfinished) = abandoned_copies(target, now_ms)?;
         for name in abandoned {
             copies::remove(target, &name).with_context(|| format!("remove the parts of {name}"))?;
-            note(format!("the abandoned copy {name}"));
+            note(format!("the abandoned full backup {name}"));
         }
         report.unfinished = unfinished;
     }
@@ -325,8 +325,10 @@ mod tests {
         for number in 0..2 {
             target.put(&format!("copy-parts/{abandoned}-{number:06}"), "part".into()).unwrap();
         }
-        let expired =
-            [(format!("the copy {}", names[0]), 1), (format!("the abandoned copy {abandoned}"), 2)];
+        let expired = [
+            (format!("the full backup {}", names[0]), 1),
+            (format!("the abandoned full backup {abandoned}"), 2),
+        ];
         assert_eq!(removed(home.path(), "--retention 1d --dry-run").unwrap(), expired);
         assert_eq!(copies::names(target).unwrap(), names);
         assert_eq!(removed(home.path(), "--retention 1d").unwrap(), expired);
@@ -409,7 +411,7 @@ mod tests {
         assert!(text.contains("failed: true") && !text.contains("Nothing has expired"), "{text}");
         save(target, 2);
         save(target, 3);
-        let report = format!("Would remove the copy {oldest}: 1 object\nfailed: true");
+        let report = format!("Would remove the full backup {oldest}: 1 object\nfailed: true");
         assert!(printed().contains(&report));
     }
 }

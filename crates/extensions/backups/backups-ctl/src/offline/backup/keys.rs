@@ -4,17 +4,24 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_archive_target::Target;
-use quorate_cli_common::logging::{self, LogConfig, LogFormat};
+use quorate_cli_common::{
+    logging::{self, LogConfig, LogFormat},
+    output::listed,
+};
 use quorate_ctl::{
     backup_keys::DecryptionArgs,
     backup_scratch::{check_room, scratch_engine},
     backup_source::{BeforeCompaction, Origin, PointInTime, Reach, RestoredKeys, SourceArgs},
     offline::restore::open_keys,
 };
-use quorate_etcd_archive::{Catalog, Goal, Restore, Stretch};
+use quorate_etcd_archive::{
+    Catalog, ClusterLabel, Goal, Restore, Stretch,
+    lineage::{Backup, Owner},
+};
+use quorate_etcd_kv::{Timeline, TimelineId};
 
 use super::{
-    choice::{Choice, Wanted, choose},
+    choice::{Choice, Wanted, choose, choose_archive},
     copy::SavedCopy,
     source::Source,
     verify::STATE_SIZE_FACTOR,
@@ -27,6 +34,7 @@ use crate::{
 /// See [`RestoreKeys`](quorate_ctl::backup_source::RestoreKeys).
 pub(crate) fn restore_keys(
     args: &SourceArgs,
+    own: Option<&Timeline>,
     reach: Reach,
     dir: &Path,
     observe: BeforeCompaction<'_>,
@@ -44,28 +52,16 @@ pub(crate) fn restore_keys(
         Reach::Changes(since) => Reach::Changes(since.map(goal_at)),
     };
     let source = Source::open(args.from.as_deref().context("give --from BACKUP")?)?;
-    let history = args.history.as_deref();
-    let copy = args.copy.as_deref();
-    let is_single =
-        source.copies.len() == 1 && source.histories.len() + source.unreadable.len() == 0;
-    let goal = match (reach, &source.target) {
-        (Reach::Changes(_), Some(target)) if copy.is_none() && !source.histories.is_empty() => {
-            let catalog = archive::choose(&source.histories, history)?;
-            return of_history(&args.decryption, &**target, catalog, reach, dir, observe);
-        }
-        // A copy has older revisions too, which the caller may read.
-        _ if is_single || copy.is_some() => None,
-        (Reach::State(Some(goal)), _) => Some(goal),
-        (Reach::State(None), _) => bail!(
-            "{} offers several restore points: choose one with --to or --copy; `quorate backup \
-             list` shows them",
-            source.shown
-        ),
-        (Reach::Changes(_), _) => Some(Goal::Latest),
-    };
-    match choose(&source, Wanted { goal, history, copy, owner: None })? {
+    // In a repository that does not know the cluster, its token would select nothing.
+    let known = own.filter(|it| source.inventory.ledger.timeline(it.id).is_some());
+    let owner = known.map(|it| Owner {
+        label: ClusterLabel { token: it.token.clone(), ..ClusterLabel::default() },
+        cluster_id: it.cluster_id,
+    });
+    let mut warnings = Vec::new();
+    let (mut keys, held) = match choose_keys(args, &source, owner.as_ref(), reach, &mut warnings)? {
         Choice::History(target, catalog, _) => {
-            of_history(&args.decryption, &**target, catalog, reach, dir, observe)
+            (of_history(&args.decryption, &**target, catalog, reach, dir, observe)?, None)
         }
         Choice::Copy(copy) => {
             if let Reach::State(Some(Goal::Time(time_ms))) = reach {
@@ -76,16 +72,72 @@ pub(crate) fn restore_keys(
                     copy.name
                 );
             }
-            of_copy(&args.decryption, copy, dir)
+            of_copy(&args.decryption, copy, dir)?
+        }
+    };
+    keys.warnings.extend(warnings);
+    if let Some(own) = own {
+        let id = source.inventory.get(&keys.name).and_then(|it| it.timeline).or(held);
+        if source.inventory.ledger.is_past_of(own, &keys.name, id, keys.store.revision()) {
+            keys.origin = Origin::Own;
+        } else if let Some(id) = id {
+            keys.origin = Origin::Other(id);
         }
     }
+    Ok(keys)
 }
 
+/// Chooses as a restore does, but takes changes from an archive if there is one.
+fn choose_keys<'s>(
+    args: &SourceArgs,
+    source: &'s Source,
+    owner: Option<&Owner>,
+    reach: Reach<Goal>,
+    warnings: &mut Vec<String>,
+) -> Result<Choice<'s>> {
+    let mut history = args.history.as_deref();
+    let copy = args.copy.as_deref();
+    let is_single =
+        source.copies.len() == 1 && source.histories.len() + source.unreadable.len() == 0;
+    let goal = match reach {
+        // A copy has older revisions too, which the caller may read.
+        _ if is_single || copy.is_some() => None,
+        Reach::State(Some(goal)) => Some(goal),
+        Reach::State(None) => bail!(
+            "{} offers several restore points: choose one with --to or --copy; `quorate backup \
+             list` shows them",
+            source.shown
+        ),
+        Reach::Changes(since) => {
+            if history.is_none() {
+                history = choose_archive(source, owner, since.unwrap_or(Goal::Latest))?;
+                warnings.extend(history.and_then(|it| other_archives(source, it)));
+            }
+            Some(Goal::Latest)
+        }
+    };
+    choose(source, Wanted { goal, history, copy, owner })
+}
+
+/// Names the archives of the same lineage, since a replay reads only one.
+fn other_archives(source: &Source, name: &str) -> Option<String> {
+    let lineage = source.inventory.get(name)?.timeline?.lineage;
+    let is_other = |it: &&Backup| it.is_history && it.lineage() == lineage && it.name != name;
+    let others = listed(source.inventory.backups.iter().filter(is_other).map(|it| &it.name));
+    (!others.is_empty()).then(|| {
+        format!(
+            "only the archive {name} is read. For the changes before or after it, give --history \
+             one of {others}"
+        )
+    })
+}
+
+/// Returns the keys, and the timeline that their file names.
 pub(super) fn of_copy(
     decryption: &DecryptionArgs,
     copy: &SavedCopy,
     dir: &Path,
-) -> Result<RestoredKeys> {
+) -> Result<(RestoredKeys, Option<TimelineId>)> {
     let name = copy.name.clone();
     ensure!(
         !copy.is_encrypted || decryption.is_given(),
@@ -104,12 +156,9 @@ pub(super) fn of_copy(
     let members =
         || Origin::Members(database.provenance().members.iter().map(|it| it.id).collect());
     let origin = copy.cluster_id.map_or_else(members, Origin::Cluster);
-    Ok(RestoredKeys {
-        store: offline::load(&database, scratch_engine(dir)?)?,
-        name,
-        origin,
-        warnings,
-    })
+    let store = offline::load(&database, scratch_engine(dir)?)?;
+    let timeline = database.provenance().timeline.map(|it| it.id);
+    Ok((RestoredKeys { store, name, origin, warnings }, timeline))
 }
 
 pub(super) fn of_history(

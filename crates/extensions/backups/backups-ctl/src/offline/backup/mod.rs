@@ -7,12 +7,12 @@
 mod age;
 mod choice;
 mod copy;
-pub(super) mod description;
+mod description;
 mod expire;
 pub(super) mod keys;
 mod list;
 mod report;
-mod restore;
+pub(super) mod restore;
 mod save;
 mod scheduled;
 mod source;

@@ -44,6 +44,10 @@ const FILE_SOURCE: &str = "a file";
 const OUTDATED_KEY: &str = "This directory of `quorate init` may be an older copy: use the newer \
     one. If it is lost, give a --to-time before the backup key was replaced";
 
+const UNREAD: &str = "The dry run has not read the backup's data, and has not checked the data \
+    directory. So the restore may still fail: on a missing or wrong key, on damage, on a lack of \
+    space, or on flags that the data rules out. To rehearse it, restore into an empty directory.";
+
 const EXAMPLES: &str =
     "Run it once with --others-join, or else for every member of the new cluster, with the same source and restore point.
 
@@ -74,7 +78,8 @@ pub(in crate::offline) struct BackupRestoreArgs {
     /// state. --dry-run prints the index
     #[arg(long, value_name = "INDEX", requires = "history")]
     until_index: Option<u64>,
-    /// Change nothing, and print the flags that give all hosts this same restore point
+    /// Change nothing, and print the flags that give all hosts this same restore point. It does
+    /// not read the backup's data, so the restore may still fail
     #[arg(long)]
     dry_run: bool,
     /// Restore only this member. The others of its initial cluster then start with empty data
@@ -147,17 +152,15 @@ fn restore(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(),
         Source::open(Path::new(place)).ok().map(|other| (*key, other))
     };
     // Listing a repository takes long, so the others are opened only for these two purposes.
-    let is_compared = (chosen.is_some() && is_latest) || args.restore.description_file().is_some();
-    let others: Vec<_> = places.iter().filter(|_| is_compared).filter_map(open).collect();
     let backup = source.inventory.get(choice.name());
+    let is_compared = (backup.is_some() && is_latest) || args.restore.description_file().is_some();
+    let others: Vec<_> = places.iter().filter(|_| is_compared).filter_map(open).collect();
     let is_whole = matches!(choice, Choice::Copy(_)) || (is_latest && until_index.is_none());
     let places = places.iter().map(|(_, place)| Path::new(place));
-    description::check(
-        &args.restore,
-        &places.chain([location.as_path()]).collect::<Vec<_>>(),
-        &others.iter().map(|(_, other)| other).chain([&source]).collect::<Vec<_>>(),
-        Restored { backup, is_whole, is_dry },
-    )?;
+    let places: Vec<_> = places.chain([location.as_path()]).collect();
+    let sources: Vec<_> = others.iter().map(|(_, other)| other).chain([&source]).collect();
+    description::check(&args.restore, &places, &sources, Restored { backup, is_whole, is_dry })?;
+    backup.into_iter().for_each(|it| warn_of_successors(&sources, it, is_latest));
     if let Some(chosen) = chosen.filter(|_| is_latest) {
         warn_of_newer(&others, owner.as_ref(), chosen);
     }
@@ -217,6 +220,40 @@ fn warn_of_newer(others: &[(&str, Source)], owner: Option<&Owner>, chosen: &Back
             ));
         }
     }
+}
+
+/// Warns if a cluster that came from the timeline of `chosen` has newer backups. An earlier restore
+/// point is meant to pass over those of its own lineage.
+fn warn_of_successors(sources: &[&Source], chosen: &Backup, is_latest: bool) {
+    for source in sources {
+        let successors = source.inventory.successors(chosen).into_iter();
+        for newer in successors.filter(|it| is_latest || it.lineage() != chosen.lineage()) {
+            output::complain(format_args!(
+                "Warning: a cluster that came from the timeline of {} has a newer backup in {}, \
+                 {newer}. If that cluster was production, restore it with {} {}",
+                chosen.name,
+                source.shown,
+                if newer.is_history { "--history" } else { "--copy" },
+                newer.name
+            ));
+        }
+    }
+}
+
+/// Makes this command's comparisons with the repository for `archive restore`.
+pub(in crate::offline) fn compare_archive(
+    args: &ArchiveRestoreArgs,
+    location: &Path,
+    history: &str,
+    goal: Goal,
+) -> Result<()> {
+    let source = Source::open(location)?;
+    let backup = source.inventory.get(history);
+    let is_whole = goal == Goal::Latest;
+    let restored = Restored { backup, is_whole, is_dry: false };
+    description::check(&args.restore, &[location], &[&source], restored)?;
+    backup.into_iter().for_each(|it| warn_of_successors(&[&source], it, is_whole));
+    Ok(())
 }
 
 /// The token of the chosen backup's cluster, if it has had only one, and not the default.
@@ -291,6 +328,7 @@ fn warn_of_late_host(source: &Source, history: &str, member: &NewMember) {
 }
 
 fn print_flags(point: &str, member: &NewMember) -> std::io::Result<()> {
+    output::complain(UNREAD);
     output::line(format_args!("{point}--bump-revision {}", member.bump_revisions))
 }
 

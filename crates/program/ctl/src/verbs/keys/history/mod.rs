@@ -12,6 +12,7 @@ use std::ffi::OsString;
 use clap::Args;
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_common::cause_tag::CauseTag;
+use quorate_etcd_kv::Timeline;
 use quorate_etcd_proto::inspect::{HistoryRequest, RevisionAtRequest};
 
 pub(super) use self::page::shown_author;
@@ -26,7 +27,7 @@ use super::{
 };
 use crate::{
     args::{bytes, prefix_range},
-    backup_source::SourceArgs,
+    backup_source::{SourceArgs, timeline_of},
     client::session::{CallError, Session},
     print::shown_text,
     signals::StopSignals,
@@ -68,17 +69,20 @@ pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliE
 
 async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
     // A backup is also read without a cluster.
+    let mut own = None;
     if args.source.from.is_some()
         && let Ok(channel) = session.connect().await
         && let Ok(view) = channel.key_view().await
-        && let Some(mismatch) = view.mismatch_with_backups()
     {
-        output::complain(format_args!("Warning: {mismatch}"));
+        if let Some(mismatch) = view.mismatch_with_backups() {
+            output::complain(format_args!("Warning: {mismatch}"));
+        }
+        own = timeline_of(session, &channel).await;
     }
     let query = args.query(session).await?;
     let namespaces = args.windows_of_namespaces(&query);
     let (mut window, namespaces) =
-        args.read(session, Window::new(query.clone()), namespaces).await?;
+        args.read(session, own, Window::new(query.clone()), namespaces).await?;
     page::show(session, &window, true, args.values)?;
 
     let compacted = window.compact_revision;
@@ -164,10 +168,11 @@ impl HistoryArgs {
     async fn read(
         &self,
         session: &Session,
+        own: Option<Timeline>,
         asked: Window,
         namespaces: Vec<Window>,
     ) -> Result<(Window, Vec<Window>), CliError> {
-        let replay = self.source.replay(self.since, (asked, namespaces), |windows, state| {
+        let replay = self.source.replay(own, self.since, (asked, namespaces), |windows, state| {
             windows.0.read_backup(state)?;
             windows.1.iter_mut().try_for_each(|it| it.read_backup(state))
         });

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     args::{bad_arguments, coded},
-    backup_source::{OpenBackup, Origin, Reach},
+    backup_source::{OpenBackup, Origin, Reach, timeline_of},
     client::{channel::Channel, session::Session},
     print::shown_text,
     verbs::keys::moment::{Dating, PointInTime},
@@ -122,11 +122,13 @@ impl Past {
     ) -> Result<Self, CliError> {
         let range = scope.range();
         let has_backup = args.source.from.is_some();
+        let mut own = None;
         if has_backup {
             // A wrong endpoint or a missing permission must not wait for a long restore.
-            connect(session, &range, has_backup).await?;
+            let (channel, _) = connect(session, &range, has_backup).await?;
+            own = timeline_of(session, &channel).await;
         }
-        let backup = args.source.open(Reach::State(to)).await?;
+        let backup = args.source.open(own, Reach::State(to)).await?;
         let (channel, header) = connect(session, &range, has_backup).await?;
         let mut warnings = Vec::new();
         let revision = if let Some(backup) = &backup {
@@ -281,10 +283,18 @@ async fn revision_at(channel: &Channel, time_ms: u64) -> Result<i64, CliError> {
 async fn foreign(channel: &Channel, now: &ResponseHeader, origin: &Origin) -> Option<String> {
     let own = now.cluster_id;
     let members = match origin {
+        Origin::Own => return None,
+        Origin::Other(timeline) => {
+            return Some(format!(
+                "the backup is of ANOTHER CLUSTER: this one did not come from that state of the \
+                 timeline {timeline}"
+            ));
+        }
         Origin::Cluster(id) => {
             return (*id != own).then(|| {
                 format!(
-                    "the backup is of ANOTHER CLUSTER: its id is {id:x}, and this one's is {own:x}"
+                    "the backup is of ANOTHER CLUSTER, unless this one was restored since: its id is \
+                     {id:x}, and this one's is {own:x}"
                 )
             });
         }
@@ -293,8 +303,8 @@ async fn foreign(channel: &Channel, now: &ResponseHeader, origin: &Origin) -> Op
     match channel.unary(&MemberListRequest::default()).await {
         Ok(list) if list.members.iter().any(|it| members.contains(&it.id)) => None,
         Ok(_) if !members.is_empty() => Some(
-            "the backup is of ANOTHER CLUSTER, unless all members were replaced since: it names \
-             none of this one's"
+            "the backup is of ANOTHER CLUSTER, unless all members were replaced or restored since: \
+             it names none of this one's"
                 .to_owned(),
         ),
         Ok(_) | Err(_) => Some("it is not known whether the backup is of this cluster".to_owned()),

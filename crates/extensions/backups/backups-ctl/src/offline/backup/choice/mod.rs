@@ -67,13 +67,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
         return Ok(Choice::Copy(only));
     }
     let unreadable = unreadable_of(source, wanted.owner);
-    if let Some((name, why)) =
-        unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0))
-    {
-        bail!(
-            "the archive {name} cannot be read, and may have that restore point ({why}): {WAY_OUT}"
-        );
-    }
+    refuse_unreadable_archive(source, &unreadable)?;
     let own = inventory.of_cluster(wanted.owner);
     let is_alone = own.len() + unreadable.len() + usize::from(source.has_undated) <= 1;
     let goal =
@@ -92,6 +86,41 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
         bail!("the newest full backup, {}, is incomplete ({gap}): {WAY_OUT}", copy.name);
     }
     Ok(Choice::Copy(copy))
+}
+
+/// The archive that a restore of `goal` would take if the source had no full backups. `None` if
+/// the cluster has no archive there.
+pub(super) fn choose_archive<'s>(
+    source: &'s Source,
+    owner: Option<&Owner>,
+    goal: Goal,
+) -> Result<Option<&'s str>> {
+    if let [only] = source.histories.as_slice()
+        && owner.is_none()
+    {
+        return Ok(Some(only.history()));
+    }
+    let mut archives = source.inventory.clone();
+    archives.backups.retain(|it| it.is_history);
+    if archives.of_cluster(owner).is_empty() {
+        return Ok(None);
+    }
+    refuse_unreadable_archive(source, &unreadable_of(source, owner))?;
+    match archives.choose(owner, goal) {
+        Ok(chosen) => Ok(source.inventory.get(&chosen.name).map(|it| it.name.as_str())),
+        // The restored cluster may save only full backups.
+        Err(Refusal::Unsaved(_)) => Ok(None),
+        Err(refusal) => Err(explain(source, owner, &refusal)),
+    }
+}
+
+fn refuse_unreadable_archive(source: &Source, unreadable: &[&(String, String)]) -> Result<()> {
+    match unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0)) {
+        Some((name, why)) => bail!(
+            "the archive {name} cannot be read, and may have that restore point ({why}): {WAY_OUT}"
+        ),
+        None => Ok(()),
+    }
 }
 
 /// The unreadable backups, without those whose names show another cluster's id.
