@@ -185,7 +185,7 @@ pub(crate) struct SavedCopy {
 impl Answer for SavedCopy {
     fn simple(&self, out: &mut Lines) {
         let FullCopy { name, revision, keep, files, gaps, warnings, .. } = &self.copy;
-        let kind = if gaps.is_empty() { "copy" } else { "incomplete copy" };
+        let kind = if gaps.is_empty() { "full backup" } else { "incomplete full backup" };
         let kept = if keep.is_empty() { String::new() } else { format!(", kept as {keep}") };
         out.line(format_args!(
             "Saved the {kind} {name} in {}: revision {revision}{kept}",

@@ -1,5 +1,11 @@
 //! The objects that record descriptions.
 
+use std::{fs, path::Path};
+
+use quorate_age::BackupIdentities;
+use quorate_archive_target::Directory;
+use quorate_description::{Declaration, Record};
+
 use super::MemoryTarget;
 use crate::descriptions::DescriptionName;
 
@@ -17,4 +23,16 @@ fn newest_description_of_each_lineage_is_found_in_a_write_once_target() {
     let mut read: Vec<_> = newest.iter().map(|it| it.get(target, None).unwrap()).collect();
     read.sort();
     assert_eq!(read, ["b", "c", "rival"]);
+}
+
+#[test]
+fn descriptions_of_version_1_are_read() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/descriptions-v1");
+    let declared = fs::read_to_string(fixture.join("description.yaml")).unwrap();
+    let record = Declaration::parse(&declared).unwrap().record;
+    let target = &Directory::new(fixture.join("repository"));
+    let [name] = &*DescriptionName::newest(target, &record.token).unwrap() else { panic!() };
+    let key = BackupIdentities::read(&fixture.join("backup.key")).unwrap();
+    let read = |key| Record::from_json(&name.get(target, key).unwrap()).unwrap();
+    assert_eq!([read(None), read(Some(&key))], [record.summary(), record]);
 }

@@ -87,10 +87,14 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     let member = args.restore.new_member()?;
     let (target, catalogs) = super::open(&url.to_string_lossy())?;
     let mut surroundings = Surroundings::default();
-    surroundings.add_timelines(&Ledger::read(&*target).context("read the timelines")?);
+    let ledger = Ledger::read(&*target).context("read the timelines")?;
+    surroundings.add_timelines(&ledger);
     surroundings.add_source(Arc::clone(&target));
     let catalog = choose(&catalogs, args.goal.history.as_deref())?;
-    compare_archive(args, url, catalog.history(), goal)?;
+    // The comparisons list the repository again, and one timeline has no successor.
+    if ledger.records().len() > 1 || args.restore.description_file().is_some() {
+        compare_archive(args, url, catalog.history(), goal)?;
+    }
     let point = RestorePoint { shown: url, target, catalog, goal };
     restore(args, member, point, &surroundings, &|_| Ok(()))
 }

@@ -4,9 +4,16 @@
 //! act a plain restore gives that backup, or is refused after a doctor has objected. It never gives
 //! another. The one act that no design can detect is not drawn: a cluster that looks like
 //! production's successor starts while production is down.
+//!
+//! A restore is drawn in both ways: on every host, and on one member that the others join
+//! (`joining`). No outdated copy of `init`'s directory may pass (`descriptions`), and a successor
+//! with a new token must cause a warning.
 
+mod descriptions;
+mod joining;
 mod upgrades;
 
+use quorate_description::{Declaration, SavedRecord};
 use quorate_etcd_kv::Timeline;
 use quorate_random::SplitMix64;
 use quorate_test_support::cases;
@@ -34,6 +41,11 @@ enum Act {
     /// The disks are lost, and a supervisor starts an empty cluster with the same flags.
     BootstrapAnew,
     Restore,
+    /// One member is restored, and the others join it.
+    RestoreOnce,
+    /// Production is restored with a configuration that has another token.
+    RestoreWithNewToken,
+    ChangeDescription,
     RestoreEarlier,
     RestoreFromMirror,
     Drill,
@@ -56,7 +68,7 @@ enum Act {
     Claim,
 }
 
-const ALL_ACTS: [Act; 25] = {
+const ALL_ACTS: [Act; 28] = {
     use Act::*;
     [
         Wait,
@@ -67,6 +79,9 @@ const ALL_ACTS: [Act; 25] = {
         Lose,
         BootstrapAnew,
         Restore,
+        RestoreOnce,
+        RestoreWithNewToken,
+        ChangeDescription,
         RestoreEarlier,
         RestoreFromMirror,
         Drill,
@@ -92,6 +107,7 @@ struct Repository {
     ledger: Ledger,
     copies: Vec<FullCopy>,
     histories: Vec<(Backup, Timeline)>,
+    descriptions: Vec<SavedRecord>,
     /// A doctor has reported a rival of production's token here since the last claim.
     has_objection: bool,
 }
@@ -101,6 +117,10 @@ struct Cluster {
     state: TimelineState,
     restored: Option<Timeline>,
     members: Vec<(u64, DirectoryIncarnation)>,
+    /// The members that do not vote yet. Those that have started are in `members` too.
+    learners: Vec<u64>,
+    /// The description in force, if it has production's token.
+    description: Option<Declaration>,
     id: u64,
     token: &'static str,
     repository: usize,
@@ -114,11 +134,15 @@ struct Cluster {
 
 #[derive(Clone)]
 struct Model {
+    seed: u64,
     random: SplitMix64,
     clusters: Vec<Cluster>,
     production: usize,
     repositories: Vec<Repository>,
     mirror: Repository,
+    /// The directory of `init`, and the copies that lack its last change.
+    directory: Declaration,
+    outdated: Vec<Declaration>,
     acts: Vec<Act>,
 }
 
@@ -137,15 +161,17 @@ impl Cluster {
     }
 
     fn facts(&self, member: u64, directory: DirectoryIncarnation) -> MemberFacts {
-        let members: Vec<_> = self.members.iter().map(|(id, _)| *id).collect();
+        let started = self.members.iter().map(|(id, _)| *id);
+        let voters: Vec<_> = started.filter(|id| !self.learners.contains(id)).collect();
+        let members = [voters.as_slice(), &self.learners].concat();
         MemberFacts {
             member,
             cluster_id: self.id,
             token: self.token.to_owned(),
             now_ms: self.now.time_ms,
             revision: self.now.revision,
-            directory: Some(DirectoryIncarnation { is_alone: members.len() == 1, ..directory }),
-            voters: members.clone(),
+            directory: Some(DirectoryIncarnation { is_alone: voters.len() == 1, ..directory }),
+            voters,
             members,
             restored: self.restored.clone(),
         }
@@ -204,15 +230,19 @@ impl Cluster {
 impl Model {
     fn new(seed: u64) -> Self {
         let mut model = Self {
+            seed,
             random: SplitMix64::mixed(seed),
             clusters: Vec::new(),
             production: 0,
             repositories: vec![Repository::default()],
             mirror: Repository::default(),
+            directory: descriptions::first(),
+            outdated: Vec::new(),
             acts: Vec::new(),
         };
         let token = model.random.one_of(PRODUCTION_TOKENS);
         model.start(token, 0, None, 1);
+        model.clusters[0].description = Some(model.directory.clone());
         model.run_clusters();
         model
     }
@@ -261,7 +291,10 @@ impl Model {
             ..ledger.restored(parent, Some(Timeline::recorded_token(token)))
         };
         let bump = self.random.one_of([0, 1000]);
-        self.start(token, repository, Some(timeline), backup.end.revision + bump)
+        let new = self.start(token, repository, Some(timeline), backup.end.revision + bump);
+        self.clusters[new].description =
+            PRODUCTION_TOKENS.contains(&token).then(|| self.directory.clone());
+        new
     }
 
     /// The backup that the operator names if a plain restore is refused.
@@ -302,8 +335,12 @@ impl Model {
             Act::Lose => self.clusters[own].is_running = false,
             Act::BootstrapAnew => {
                 self.clusters[own].is_running = false;
-                self.start(token, repository, None, 1);
+                let rival = self.start(token, repository, None, 1);
+                self.clusters[rival].description = Some(self.some_directory());
             }
+            Act::ChangeDescription if is_running => self.change_description(),
+            Act::RestoreOnce if self.may_restore(&source, &newest) => self.restore_once(),
+            Act::RestoreWithNewToken => self.clone().check_new_token(),
             Act::Restore | Act::RestoreEarlier | Act::RestoreFromMirror => {
                 let source =
                     if act == Act::RestoreFromMirror { self.mirror.clone() } else { source };
@@ -312,6 +349,9 @@ impl Model {
                 let Some(backup) = (if act == Act::Restore { Some(&newest) } else { named }) else {
                     return;
                 };
+                if !self.may_restore(&source, backup) {
+                    return;
+                }
                 self.clusters[own].is_running = false;
                 self.production = self.restore(&source, backup, token, repository);
             }
@@ -355,6 +395,8 @@ impl Model {
                 let chosen = inventory.choose(Some(&owner(token)), Goal::Latest);
                 let standing = inventory.ledger.standing(self.clusters[own].timeline());
                 assert!(chosen.is_err() || standing == Standing::Overruled, "{:?}", self.acts);
+                let lost = inventory.ledger.lost_token(trial.clusters[successor].timeline());
+                assert!(lost.is_some() || standing != Standing::Production, "{:?}", self.acts);
             }
             Act::MistypeToken if is_running => {
                 let staging = self.start("staging", repository, None, 1);
@@ -393,6 +435,8 @@ impl Model {
                 assert!(!self.repositories[repository].has_objection, "{:?}", self.acts);
             }
             Act::Wait
+            | Act::ChangeDescription
+            | Act::RestoreOnce
             | Act::Grow
             | Act::Replace
             | Act::MoveDisk
@@ -402,6 +446,28 @@ impl Model {
             | Act::RefreshStagingByFlags
             | Act::ChangeRepository
             | Act::Claim => {}
+        }
+    }
+
+    /// Production gets a new token in one restore, and perhaps has another. A restore with the
+    /// former token must not pass over it in silence, whatever the clocks show.
+    fn check_new_token(mut self) {
+        let own = self.production;
+        let Cluster { token, repository, .. } = self.clusters[own];
+        let former = self.newest_of_production();
+        for _ in 0..self.random.between(1, 2) {
+            let source = self.repositories[repository].clone();
+            let newest = self.newest_of_production();
+            self.clusters[self.production].is_running = false;
+            self.production = self.restore(&source, &newest, "renamed", repository);
+            self.run_clusters();
+        }
+        let inventory = self.repositories[repository].inventory();
+        let chosen = inventory.choose(Some(&owner(token)), Goal::Latest);
+        if let Some(chosen) = chosen.ok().filter(|it| it.timeline == former.timeline) {
+            let successor = self.newest_of_production();
+            let is_named = inventory.successors(chosen).iter().any(|it| it.name == successor.name);
+            assert!(is_named, "{:?}", self.acts);
         }
     }
 
@@ -423,6 +489,7 @@ impl Model {
             let repository = &mut self.repositories[cluster.repository];
             repository.ledger.extend([Record::of(cluster.timeline().clone())]);
             cluster.save(repository, &mut self.random);
+            descriptions::record(cluster, repository);
         }
         for _ in 0..2 {
             for cluster in self.clusters.iter().filter(|it| writes(it)) {
@@ -437,14 +504,15 @@ impl Model {
     }
 
     /// Returns whether the plain restore succeeds.
-    fn check(&self, seed: u64) -> bool {
+    fn check(&self) -> bool {
+        let seed = self.seed;
         let production = &self.clusters[self.production];
         let repository = &self.repositories[production.repository];
         let standing = repository.ledger.standing(production.timeline());
         let inventory = repository.inventory();
         let chosen = inventory.choose(Some(&owner(production.token)), Goal::Latest);
         let context = || format!("seed {seed}, {:?}: {chosen:?}, {standing:?}", self.acts);
-        self.newest_of_production();
+        self.check_descriptions(repository, &self.newest_of_production());
         match chosen {
             Ok(backup) => {
                 let is_newest = production.saved == Some((backup.name.clone(), backup.end));
@@ -493,8 +561,14 @@ fn live(seed: u64) {
         model.acts.push(act);
         model.act(act);
         model.run_clusters();
-        let restores = model.check(seed);
+        let restores = model.check();
         assert!(restores || !is_orderly, "seed {seed}, {:?}", model.acts);
+        if is_orderly && !model.acts.contains(&Act::RefreshStaging) {
+            let repository = &model.repositories[model.clusters[model.production].repository];
+            let inventory = repository.inventory();
+            let successors = inventory.successors(&model.newest_of_production());
+            assert!(successors.is_empty(), "seed {seed} warns in vain, {:?}", model.acts);
+        }
     }
 }
 

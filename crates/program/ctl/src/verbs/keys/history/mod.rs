@@ -82,7 +82,7 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
     let query = args.query(session).await?;
     let namespaces = args.windows_of_namespaces(&query);
     let (mut window, namespaces) =
-        args.read(session, own, Window::new(query.clone()), namespaces).await?;
+        args.read(session, own.clone(), Window::new(query.clone()), namespaces).await?;
     page::show(session, &window, true, args.values)?;
 
     let compacted = window.compact_revision;
@@ -100,7 +100,7 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
 
     while let Some(next) = window.next() {
         drop(window);
-        window = args.read(session, next, Vec::new()).await?.0;
+        window = args.read(session, own.clone(), next, Vec::new()).await?.0;
         page::show(session, &window, false, args.values)?;
     }
     for note in notes {
