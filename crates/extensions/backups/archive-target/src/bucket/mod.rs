@@ -19,7 +19,6 @@ use std::{
     mem::take,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
         mpsc::{self, RecvTimeoutError},
     },
     time::{Duration, Instant},
@@ -43,6 +42,10 @@ use crate::{Error, Page, Target};
 /// The empty pages that a listing passes. A server gives them for stretches of deleted objects.
 const EMPTY_PAGES_MAX: usize = 1000;
 
+/// The places whose last call has used up its time. Until one answers again, its next calls get
+/// none, so that a command which opens or calls it many times waits for one outage only once.
+static DOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
 pub(crate) struct Bucket {
     service: Service,
     store: Store,
@@ -52,9 +55,6 @@ pub(crate) struct Bucket {
     place: String,
     silence_max: Duration,
     retry_time: Duration,
-    /// The last call has used up its time. Until the bucket answers again, the next calls get
-    /// none, so that a command with many calls does not wait for one outage many times.
-    is_down: AtomicBool,
     /// Calls run on its thread, so that a caller may be inside another runtime. `None` only in the
     /// drop.
     runtime: Option<Runtime>,
@@ -89,7 +89,6 @@ impl Bucket {
             prefix: location.prefix.clone(),
             silence_max: BUCKET_SILENCE_MAX,
             retry_time: BUCKET_RETRY_TIME,
-            is_down: AtomicBool::new(false),
             runtime: Some(runtime.map_err(Error::Thread)?),
             store,
         })
@@ -108,7 +107,8 @@ impl Bucket {
         (action, name): (&'static str, &str),
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> Result<Option<(T, Answer)>, Error> {
-        let retry_time = if self.is_down.load(Relaxed) { Duration::ZERO } else { self.retry_time };
+        let is_down = DOWN.lock().contains(&self.place);
+        let retry_time = if is_down { Duration::ZERO } else { self.retry_time };
         let record = Arc::new(Mutex::new(Exchange { retry_time, ..Exchange::default() }));
         let (sender, result) = mpsc::channel();
         let work = Box::pin(async move { drop(sender.send(work.await)) });
@@ -129,7 +129,11 @@ impl Bucket {
             task.abort();
         }
         let exchange = take(&mut *record.lock());
-        self.is_down.store(result.is_none() || exchange.may_pass(), Relaxed);
+        if result.is_none() || exchange.may_pass() {
+            DOWN.lock().insert(self.place.clone());
+        } else {
+            DOWN.lock().remove(&self.place);
+        }
         let Exchange { identity_host, attempts, outcome, .. } = exchange;
         let repeated = |why: &str| format!("{why} (attempts: {attempts})");
         let why = match (result, outcome.map(|it| it.map(Answer::unbatched))) {

@@ -103,10 +103,10 @@ fn outage_gets_its_full_time_once() {
     let outage = [busy(BUCKET_ATTEMPTS_MIN), vec![ok("1")]].concat();
     let lasting = vec![refusal(501, "NotImplemented"); BUCKET_ATTEMPTS_MIN];
     let answers = [busy(2 * BUCKET_ATTEMPTS_MIN), vec![ok("1")], outage, lasting].concat();
-    let (mut target, _) = scripted(answers);
-    target.retry_time = Duration::ZERO;
-    target.get("a").unwrap_err();
-    target.retry_time = BUCKET_RETRY_TIME;
+    let url = format!("s3://outage?endpoint={}", server(answers).0);
+    let [mut first, target] = [(); 2].map(|()| open(&url, &KEYS).unwrap());
+    first.retry_time = Duration::ZERO;
+    first.get("a").unwrap_err();
     assert_has(&target.get("a").unwrap_err().to_string(), &["(attempts: 5)"]);
     for _ in 0..2 {
         assert_eq!(target.get("a").unwrap().unwrap(), "1");

@@ -60,8 +60,11 @@ pub(super) fn check(
         return Ok(());
     }
     let recorded: BTreeSet<_> = saved.iter().map(|it| it.lineage).collect();
+    // The configuration may name the source in another spelling.
+    let mut read = BTreeSet::new();
     for source in sources {
-        for backup in unrecorded(source, token, &recorded, restored) {
+        let backups = unrecorded(source, token, &recorded, restored).into_iter();
+        for backup in backups.filter(|it| read.insert((&it.name, it.end.index))) {
             args.check_vacant()?;
             saved.extend(read_backup(args, &declared, source, backup)?);
         }

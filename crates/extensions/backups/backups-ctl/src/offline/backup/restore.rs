@@ -2,6 +2,7 @@
 //! format.
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -225,9 +226,12 @@ fn warn_of_newer(others: &[(&str, Source)], owner: Option<&Owner>, chosen: &Back
 /// Warns if a cluster that came from the timeline of `chosen` has newer backups. An earlier restore
 /// point is meant to pass over those of its own lineage.
 fn warn_of_successors(sources: &[&Source], chosen: &Backup, is_latest: bool) {
+    // The configuration may name the source in another spelling.
+    let mut named = BTreeSet::new();
     for source in sources {
         let successors = source.inventory.successors(chosen).into_iter();
-        for newer in successors.filter(|it| is_latest || it.lineage() != chosen.lineage()) {
+        let successors = successors.filter(|it| is_latest || it.lineage() != chosen.lineage());
+        for newer in successors.filter(|it| named.insert(&it.name)) {
             output::complain(format_args!(
                 "Warning: a cluster that came from the timeline of {} has a newer backup in {}, \
                  {newer}. If that cluster was production, restore it with {} {}",

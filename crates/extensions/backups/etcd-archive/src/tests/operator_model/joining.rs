@@ -1,7 +1,7 @@
 //! The restore of one member that the others join, with a crash at any of its steps.
 //!
-//! The new cluster has a random id, and writes nothing to the repository until its restore has
-//! finished. So until then, a plain restore must give what it gave before the first step, and the
+//! The new cluster has a random id, and writes nothing to the repository until a majority of its
+//! hosts vote. So until then, a plain restore must give what it gave before the first step, and the
 //! operator may go on, begin again, or return to the old cluster.
 
 use quorate_etcd_kv::TimelineId;
@@ -63,6 +63,10 @@ impl Model {
                 Step::Join(id) => new.members.extend(others.iter().find(|it| it.0 == id)),
                 Step::Promote(id) => new.learners.retain(|it| *it != id),
             }
+            // A majority votes, and the remaining host joins a cluster that serves.
+            if begun.is_some() && others.len() + 1 > 2 * new.learners.len() {
+                break;
+            }
             let has_crashed = may_crash && self.random.one_in(4);
             if has_crashed && self.random.one_in(2) {
                 return None;
@@ -75,6 +79,10 @@ impl Model {
             self.run_clusters();
             self.check();
         }
+        new.record(&mut self.random);
+        assert_eq!(Some(new.timeline().id), begun, "{:?}", self.acts);
+        new.members.extend(others.iter().filter(|it| new.learners.contains(&it.0)));
+        new.learners.clear();
         Some(new)
     }
 }
