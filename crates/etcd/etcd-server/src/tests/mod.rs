@@ -4,6 +4,7 @@ mod auth;
 mod backups;
 mod callers;
 mod directories;
+mod entry_times;
 mod extensions;
 mod features;
 mod flight;

@@ -39,13 +39,13 @@ impl RestorableTimes {
         let steps: Vec<_> =
             ranges.flat_map(|it| catalog.steps(it.from).map(move |step| (step, it.to))).collect();
         let records = Undated::list(target, catalog.history())?;
-        let mut unknown = BTreeMap::new();
+        let mut unknown = never_passed(steps.iter().map(|(step, _)| step));
         for record in &records {
             let first = steps.partition_point(|(step, _)| step.to.index < record.after);
             let near = steps.iter().enumerate().skip(first);
             for (number, (step, _)) in near.take_while(|(_, it)| it.0.from.index <= record.last) {
                 if let Some(times) = unknown_in(step, record) {
-                    unknown.entry(number).or_insert_with(Vec::new).push(times);
+                    unknown.entry(number).or_default().push(times);
                 }
             }
         }
@@ -173,6 +173,25 @@ impl RestorableTimes {
         }
         pieces
     }
+}
+
+/// The times that a step only seems to pass, by its number. Empty segments of one index sort by
+/// their times. So after a clock was set back in an idle cluster, a step leads from its last reading
+/// up to those before the change, and over times at which the cluster had earlier states.
+fn never_passed<'a>(
+    steps: impl Iterator<Item = &'a Step>,
+) -> BTreeMap<usize, Vec<RangeInclusive<u64>>> {
+    let mut unknown = BTreeMap::new();
+    let mut reached_ms = 0;
+    for (number, Step { from, to, segment }) in steps.enumerate() {
+        let was_set_back = from.time_ms.saturating_add(clock::CLOCK_SKEW_MS_MAX) < reached_ms;
+        if segment.is_none() || from.index < to.index {
+            reached_ms = to.time_ms;
+        } else if was_set_back && reached_ms <= to.time_ms {
+            unknown.entry(number).or_insert_with(Vec::new).push(from.time_ms + 1..=reached_ms);
+        }
+    }
+    unknown
 }
 
 /// The times of a step that a record makes unknown.

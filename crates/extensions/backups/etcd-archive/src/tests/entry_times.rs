@@ -69,8 +69,11 @@ fn run(world: &mut World, dice: &mut SplitMix64, has_wrong_clocks: bool) -> Seen
         }
     }
     world.target.objects().changes_left = None;
-    seen.during(world, |world| world.pass(IDLE_MS));
-    seen.during(world, |world| world.round().unwrap());
+    // The first may only repeat a follower's segment, which says nothing of the time since.
+    for _ in 0..2 {
+        seen.during(world, |world| world.pass(IDLE_MS));
+        seen.during(world, |world| world.round().unwrap());
+    }
     seen
 }
 
@@ -89,10 +92,31 @@ fn with_true_clocks_of_leaders_every_time_is_known_and_exact() {
         for time_ms in edges(&seen) {
             let log = world.log.borrow();
             let then = log.iter().rfind(|it| it.time_ms <= time_ms).unwrap().state.revision();
-            assert_eq!(planned(&world, time_ms).unwrap(), then, "seed {seed}: {time_ms}");
+            assert_eq!(planned(&world, time_ms).ok(), Some(then), "seed {seed}: {time_ms}");
         }
         assert_eq!(world.restore(Goal::Latest).unwrap().revision, world.revision());
     }
+}
+
+#[test]
+fn with_wrong_clocks_an_offered_time_has_a_state_of_that_time_by_a_leaders_clock() {
+    let mut offered = 0;
+    let mut refused = 0;
+    for seed in 0..cases(12, 100) {
+        let mut world = dated_world();
+        let seen = run(&mut world, &mut SplitMix64::mixed(seed), true);
+        let offers = offers(&world);
+        for time_ms in edges(&seen) {
+            let revision = planned(&world, time_ms).ok();
+            let is_offered = offers.iter().any(|it| it.times.contains(&time_ms));
+            assert_eq!(revision.is_some(), is_offered, "seed {seed}: {time_ms}");
+            assert!(revision.is_none_or(|it| seen.has(time_ms, it)), "seed {seed}: {time_ms}");
+            offered += usize::from(is_offered);
+            refused += usize::from(!is_offered);
+        }
+        assert_eq!(world.restore(Goal::Latest).unwrap().revision, world.revision());
+    }
+    assert!(offered > 0 && refused > 0, "{offered} offered, {refused} refused");
 }
 
 #[test]
@@ -126,4 +150,16 @@ fn times_that_a_leaders_clock_jumped_over_are_unknown() {
     world.set_clock(world.now_ms - MINUTE_MS);
     fill_late(&mut world, 0, 0);
     assert!(matches!(planned(&world, skipped_ms), Err(Error::TimeUnknown { .. })));
+}
+
+#[test]
+fn clock_that_is_set_back_while_idle_offers_no_time_before_the_history() {
+    let mut world = dated_world();
+    world.archive_put();
+    world.pass(IDLE_MS);
+    world.round().unwrap();
+    world.set_clock(world.now_ms - 120 * MINUTE_MS);
+    world.round().unwrap();
+    assert!(matches!(planned(&world, START_MS - MINUTE_MS), Err(Error::TimeUnknown { .. })));
+    assert_eq!(planned(&world, START_MS + IDLE_MS).unwrap(), 2);
 }

@@ -10,7 +10,9 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_test_support::wait_until;
 use serde_json::{Value, json};
 
-use super::{assert_raw_v1, assert_v2, cluster::Cluster, encrypted::run, populate};
+use super::{
+    archive::archived_until, assert_raw_v1, assert_v2, cluster::Cluster, encrypted::run, populate,
+};
 use crate::process::text;
 
 fn files_below(dir: &Path) -> BTreeMap<PathBuf, (u64, std::time::SystemTime)> {
@@ -110,6 +112,33 @@ fn running_cluster_is_saved_and_restored_whole() {
     let target = restored(home, 3, "all --decrypt-with a.key");
     assert_everything(&target);
     assert_configured(home, &target);
+}
+
+#[test]
+fn backup_of_keys_alone_has_the_stores_settings_and_stops_a_restore_that_expects_regions() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let archive = format!("--archive-to={}/archive --archive-regions=false", text(home));
+    let source = Cluster::start(1, &archive);
+    configure(&source);
+    let save = format!("ctl --endpoints {} snapshot save keys.db", source.endpoints[0]);
+    wait_until("the key space has the rules", || {
+        drop(fs::remove_file(home.join("keys.db")));
+        run(home, &save).unwrap();
+        fs::read(home.join("keys.db")).unwrap().windows(4).any(|it| it == b"east")
+    });
+    fs::write(home.join("a.yaml"), "name: a\ndata-dir: new\ntikv: true\n").unwrap();
+    let history = || fs::read_dir(home.join("archive/histories")).unwrap().next().unwrap().unwrap();
+    let is_refused = |source: &str| {
+        let outcome = run(home, &format!("backup restore {source} --config-file a.yaml"));
+        outcome.is_err_and(|it| it.contains("its cluster had regions"))
+    };
+    wait_until("the archive has a base", || archived_until(home, "stretches").is_some());
+    let latest = format!("archive --to-latest --history {}", history().file_name().display());
+    wait_until("the archive knows of the regions", || is_refused(&format!("{latest} --dry-run")));
+    drop(source);
+    assert!(is_refused("keys.db") && is_refused(&latest) && !home.join("new").exists());
+    assert_configured(home, &restored(home, 1, "keys.db --skip-regions"));
 }
 
 #[test]
