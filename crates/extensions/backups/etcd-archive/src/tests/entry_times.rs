@@ -163,3 +163,15 @@ fn clock_that_is_set_back_while_idle_offers_no_time_before_the_history() {
     assert!(matches!(planned(&world, START_MS - MINUTE_MS), Err(Error::TimeUnknown { .. })));
     assert_eq!(planned(&world, START_MS + IDLE_MS).unwrap(), 2);
 }
+
+#[test]
+fn empty_entry_of_a_new_history_waits_for_a_time() {
+    let mut world = World::new(std::sync::Arc::default(), None, 0);
+    world.members[0].0.level = 8;
+    world.target.objects().refused = Some("-1-1");
+    world.round().unwrap_err();
+    world.commit(None);
+    world.target.objects().refused = None;
+    fill_late(&mut world, 0, 0);
+    assert_eq!(world.target.names("/changes/"), [""; 0]);
+}
