@@ -175,3 +175,14 @@ fn empty_entry_of_a_new_history_waits_for_a_time() {
     fill_late(&mut world, 0, 0);
     assert_eq!(world.target.names("/changes/"), [""; 0]);
 }
+
+#[test]
+fn jump_of_a_followers_clock_makes_no_time_unknown() {
+    let mut world = dated_world();
+    let skipped_ms = world.now_ms + 20_000;
+    world.members[1].0.notice_step(world.now_ms, world.now_ms + MINUTE_MS);
+    world.pass(MINUTE_MS);
+    world.put("value");
+    fill_late(&mut world, 1, 0);
+    assert_eq!(planned(&world, skipped_ms).unwrap(), 1);
+}
