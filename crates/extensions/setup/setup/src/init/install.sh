@@ -21,7 +21,7 @@ cd "$(dirname "$0")"
 
 # The version of the interface between this directory and the program that this option needs.
 case "${1:-}" in
---stage | --restage | --swap | --vacate | --resolve | --stop) version=2 ;;
+--stage | --restage | --swap | --vacate | --resolve | --check | --stop) version=2 ;;
 *) version=1 ;;
 esac
 is_usable() {

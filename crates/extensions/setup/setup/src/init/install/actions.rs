@@ -83,7 +83,9 @@ pub(super) fn perform(action: &Action, seen: &Observation) -> Result<()> {
         }
         Action::AwaitCertificate(urls) => handshake::await_new_certificate(urls)?,
         Action::Resolve(arguments) => restore::resolve(arguments, seen)?,
-        Action::Rehearse { arguments, data } => restore::rehearse(arguments, data, seen)?,
+        Action::Rehearse { arguments, data, uses_installed } => {
+            restore::rehearse(arguments, data, *uses_installed, seen)?;
+        }
         Action::Restore { arguments, data } => restore::restore(arguments, data, seen)?,
         Action::Stage { staging, data } => restore::stage(staging, data, seen)?,
         Action::SetAside(data) => {

@@ -6,7 +6,12 @@ use std::{path::Path, process::Command};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_cli_common::datadir::member_dir::check_unused;
 
-use super::{CONFIGURATION, DESCRIPTION, plan::NOT_STAGED, request::Request, staging};
+use super::{
+    CONFIGURATION, DESCRIPTION,
+    plan::NOT_STAGED,
+    request::{Request, RestoreArguments},
+    staging,
+};
 use crate::init::{cluster::Configuration, files};
 
 /// `directory` is `init`'s, and `name` is the member's.
@@ -15,22 +20,26 @@ pub(super) fn perform(directory: &Path, name: &str, request: &Request) -> Result
         Configuration::read(&directory.join("hosts").join(name).join(CONFIGURATION))?;
     let data = configuration.setting("data-dir")?.context("write data-dir in quorate.yaml")?;
     let data = Path::new(&data);
+    let private = tempfile::tempdir().context("create a temporary directory")?;
+    let program = || Ok(Command::new(std::env::current_exe().context("find this program")?));
+    let restore = |arguments: &RestoreArguments, into: &Path| -> Result<Command> {
+        let mut own = configuration.clone();
+        own.set("data-dir", into.to_string_lossy())?;
+        own.set("initial-cluster-state", "new")?;
+        let path = private.path().join(CONFIGURATION);
+        files::put(&path, own.content.as_bytes(), 0o600)?;
+        let mut restore: Command = program()?;
+        restore.args(["backup", "restore", &arguments.source]).args(&arguments.flags);
+        restore.arg("--config-file").arg(path);
+        restore.arg("--decrypt-with").arg(directory.join("backup.key"));
+        restore.arg("--description").arg(directory.join(DESCRIPTION));
+        Ok(restore)
+    };
     if let Request::Stage(request) = request {
-        let private = tempfile::tempdir().context("create a temporary directory")?;
-        let program = || Ok(Command::new(std::env::current_exe().context("find this program")?));
-        return staging::stage(request, data, &program, &|staged| {
-            let mut own = configuration.clone();
-            own.set("data-dir", staged.to_string_lossy())?;
-            own.set("initial-cluster-state", "new")?;
-            let path = private.path().join(CONFIGURATION);
-            files::put(&path, own.content.as_bytes(), 0o600)?;
-            let mut restore = program()?;
-            restore.args(["backup", "restore", &request.arguments.source]);
-            restore.args(&request.arguments.flags).arg("--config-file").arg(path);
-            restore.arg("--decrypt-with").arg(directory.join("backup.key"));
-            restore.arg("--description").arg(directory.join(DESCRIPTION));
-            Ok(restore)
-        });
+        return staging::stage(request, data, &program, &|it| restore(&request.arguments, it));
+    }
+    if let Request::Check(Some(arguments)) = request {
+        return staging::rehearse(data, &|it| restore(arguments, it));
     }
     check_unused(data).context("stop all members, and repeat the steps")?;
     if let Request::Swap { mark } = request {

@@ -11,7 +11,7 @@ use super::{
         check_cluster, check_current, check_empty, check_host, check_joining_program,
         check_program, check_replaceable, check_restore, check_unedited, differs, is_current,
     },
-    observation::{Observation, UnitState},
+    observation::{Observation, Program, UnitState},
     request::{MovePart, Request, RestoreArguments, Staging},
 };
 use crate::init::target::directory_of_drop_in;
@@ -77,6 +77,8 @@ pub(super) enum Action {
     Rehearse {
         arguments: RestoreArguments,
         data: PathBuf,
+        /// Otherwise this very program rehearses.
+        uses_installed: bool,
     },
     Restore {
         arguments: RestoreArguments,
@@ -310,7 +312,9 @@ impl Planner<'_> {
         let data = check_restore(self.seen)?;
         let Some(arguments) = arguments else { return Ok(()) };
         self.prepare_reader()?;
-        self.actions.push(Action::Rehearse { arguments: arguments.clone(), data });
+        // Release 0.5.0 compares the description only with the backup that it restores.
+        let uses_installed = self.seen.program == Program::Current || self.seen.has_newer_package;
+        self.actions.push(Action::Rehearse { arguments: arguments.clone(), data, uses_installed });
         Ok(())
     }
 

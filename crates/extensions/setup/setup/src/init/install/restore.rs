@@ -5,7 +5,7 @@ use std::{
     fs,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +24,7 @@ use super::{
     observation::Observation,
     request::{RestoreArguments, Staging},
     share::Share,
-    staging::{self, content, move_content, new_aside, private_directory, run_quietly},
+    staging::{self, content, move_content, new_aside, private_directory},
 };
 use crate::init::{files, target::directory_of_drop_in};
 
@@ -126,24 +126,26 @@ pub(super) fn resolve(arguments: &RestoreArguments, seen: &Observation) -> Resul
         None if id_of("passwd", "quorate").is_some() => User::Member,
         None => User::Root,
     };
-    let program = std::env::current_exe().context("find this program")?;
-    let invocation = Invocation::new(arguments, seen, program, member)?;
+    let invocation = Invocation::new(arguments, seen, this_program()?, member)?;
     let empty = private_directory("data-", invocation.private.path())?;
     require_success(status(invocation.restore_command(empty.path())?.arg("--dry-run"))?)
 }
 
-/// Restores into scratch space on the data's disk, and shows the output only after a failure.
+/// Restores into scratch space on the data's disk, with the installed program or with this one.
 pub(super) fn rehearse(
     arguments: &RestoreArguments,
     data: &Path,
+    uses_installed: bool,
     seen: &Observation,
 ) -> Result<()> {
-    let invocation = Invocation::new(arguments, seen, PROGRAM.into(), User::Member)?;
+    let program = if uses_installed { PROGRAM.into() } else { this_program()? };
+    let invocation = Invocation::new(arguments, seen, program, User::Member)?;
     create_data_directory(data)?;
-    let scratch = new_aside(data)?;
-    let restored = run_quietly(invocation.restore_command(scratch.path())?.stdout(Stdio::null()))?;
-    ensure!(restored, "the rehearsal has failed, and no member was stopped");
-    Ok(())
+    staging::rehearse(data, &|it| invocation.restore_command(it))
+}
+
+fn this_program() -> Result<PathBuf> {
+    std::env::current_exe().context("find this program")
 }
 
 /// Restores beside the host's data, while its member may serve.

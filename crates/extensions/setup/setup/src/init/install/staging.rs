@@ -70,6 +70,16 @@ pub(super) fn stage(
     files::sync(&staged)
 }
 
+/// Restores into scratch space on the disk of `data`, and removes the result.
+pub(super) fn rehearse(data: &Path, restore: &dyn Fn(&Path) -> Result<Command>) -> Result<()> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(data);
+    made.with_context(|| format!("create {}", data.display()))?;
+    let scratch = new_aside(data)?;
+    let restored = run_quietly(restore(scratch.path())?.stdout(Stdio::null()))?;
+    ensure!(restored, "the rehearsal has failed, and no member was stopped");
+    Ok(())
+}
+
 /// The output of `backup list -w json`, without the fields that move while a cluster changes
 /// nothing. The regions have no last change, so for them any later restore point counts as one.
 pub(super) fn changes_of(listing: &[u8]) -> Result<Value> {
@@ -159,7 +169,7 @@ pub(super) fn private_directory(prefix: &str, parent: &Path) -> Result<TempDir> 
 
 /// Runs a restore, and shows its messages without the log's entries of the level `info`.
 /// Returns whether it has succeeded.
-pub(super) fn run_quietly(restore: &mut Command) -> Result<bool> {
+fn run_quietly(restore: &mut Command) -> Result<bool> {
     let mut child = restore.stderr(Stdio::piped()).spawn().context("start the restore")?;
     let said = child.stderr.take().map(BufReader::new);
     for line in said.into_iter().flat_map(|it| it.split(b'\n')).map_while(Result::ok) {

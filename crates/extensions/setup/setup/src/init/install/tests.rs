@@ -410,6 +410,10 @@ fn program_of_the_first_interface_restores_only_each_host() {
     let mut seen = Observation { program: Program::FirstInterface, ..installed_host() };
     deliver(&mut seen, "description.yaml", "serial: 1\n");
     actions("--restore /b", &seen);
+    assert!(matches!(
+        *actions("--check /b", &seen),
+        [Action::Rehearse { uses_installed: false, .. }]
+    ));
     assert_refused(&["--stage M /b", "--vacate --check", "--vacate"], &seen, "--feature-level 7");
     seen.has_newer_package = true;
     assert_eq!(actions("--stage M /b", &seen)[0], Action::InstallPackage);

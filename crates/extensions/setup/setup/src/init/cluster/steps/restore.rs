@@ -176,6 +176,7 @@ impl Writer<'_> {
         if self.situation.next.is_in_place {
             let dry_run = self.restore_here(first, &format!("{} --dry-run", goal.wanted()));
             self.lines.push(format!("point=$({dry_run})"));
+            self.step(first, &format!("--check {resolved}"));
             self.heading("Here, stop the members and move each hosts/NAME/data aside by hand.");
             for host in self.hosts() {
                 self.lines.push(self.restore_here(host, &resolved));
