@@ -433,6 +433,13 @@ fn server_without_a_token_is_neither_stopped_nor_replaced() {
 }
 
 #[test]
+fn vacated_host_joins_even_after_an_update() {
+    let planned = actions("--vacate", &Observation { has_served: true, ..installed_host() });
+    assert!(put(&planned, "quorate.yaml").unwrap().0.contains("existing"));
+    assert!(matches!(*planned, [.., Action::SetHasServed(false), Action::SetAside(_)]));
+}
+
+#[test]
 fn swap_takes_only_the_data_of_its_own_steps() {
     assert_refused(&["--swap other"], &installed_host(), "no restored data");
     let seen = Observation { staged_mark: None, ..installed_host() };
