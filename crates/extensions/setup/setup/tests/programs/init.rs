@@ -380,10 +380,7 @@ fn signing_modes_are_restored_with_authentication() {
         assert!(run(home, &format!("{line} older.yaml")).unwrap_err().contains("--supersede 2-"));
         run(home, &format!("{line} prod/description.yaml")).unwrap();
         let refusal = take_steps(home, "--restore applied.db").unwrap_err();
-        assert!(
-            refusal.contains("stop all members") || refusal.contains("holds a member"),
-            "{refusal}"
-        );
+        assert!(refusal.contains("in use by another process"), "{refusal}");
     }
 }
 

@@ -6,7 +6,7 @@
 //! actions, reboots, and writes of clients. After every event the oracle checks that:
 //!
 //! - no data was deleted, and no cluster began empty;
-//! - at most one cluster serves, and none stopped before a restore had succeeded;
+//! - at most one cluster can serve, and none stopped before a restore had succeeded;
 //! - a restore of the newest state has every acknowledged write.
 //!
 //! At the end, a repeat without faults must finish. Raft, the disk and systemd are not modelled.
@@ -301,6 +301,9 @@ impl<'a> World<'a> {
             let host = &self.hosts[name];
             assert!(host.data == Some(*data) || host.aside.contains(data), "{name} lost {data:?}");
         }
+        // Otherwise a start of all hosts could bring up two clusters.
+        let tops: Vec<_> = self.described.iter().filter_map(|it| self.hosts[it].data).collect();
+        assert!(tops.iter().all(|it| *it == tops[0]), "the hosts hold two clusters");
         match *self.serving() {
             [] => {}
             [data] if data.cluster == self.production => {}
