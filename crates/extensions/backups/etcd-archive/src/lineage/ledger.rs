@@ -38,7 +38,7 @@
 //! production's data, and it looks the same if production itself gets a new token. So it makes no
 //! contender, and a restore only warns of [such a successor](super::Inventory::successors).
 //!
-//! `example_of_the_ledger` in `tests/timelines.rs` runs the example.
+//! `example_of_the_ledger` in `tests/successors.rs` runs the example.
 
 use std::collections::BTreeSet;
 
