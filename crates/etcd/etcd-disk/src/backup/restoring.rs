@@ -15,10 +15,12 @@ use std::{collections::BTreeSet, num::NonZeroU64, path::Path, sync::Arc};
 use quorate_engine::Engine;
 use quorate_etcd_kv::{
     Applied, COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RESTORE_GATE, HashKv, MemberInfo,
-    Store, UnfinishedRestore, transfer::Loader,
+    Rewritten, Store, UnfinishedRestore, transfer::Loader,
 };
 use quorate_host::{Bootstrap, Identity};
+use quorate_lsm::LsmResources;
 use quorate_raft::{EntryId, Index, NodeId, TERM_JUMP_MAX, Term};
+use quorate_storage::{EngineConfig, StateDir};
 use quorate_vfs::Vfs;
 
 use crate::backup::{
@@ -26,7 +28,9 @@ use crate::backup::{
     error::{Cause, During, Error, Result},
     hash_kv,
     meter::fingerprint,
+    stopped::COPIED_BYTES_MAX,
 };
+use crate::state;
 
 /// The term rises by one for so many skipped revisions, so that a later restore outruns an earlier one.
 const REVISIONS_PER_TERM: u64 = 100_000;
@@ -161,9 +165,34 @@ pub fn restore<E: Into<Cause>>(
     }
     let hash = hash_kv(&store, 0, meter)?;
     drop(store);
+    if !learners.is_empty() {
+        migrate(vfs, data_dir, meter)?;
+    }
     let last = EntryId { term: Term(first.term), index: Index(first.index) };
     bootstrap.in_term(Term(raised_term)).with_learners(learners).finish(&identity, last)?;
     Ok(Restored { identity, hash })
+}
+
+/// Moves the state into table files, as the member would at its start. The others can then fetch
+/// those files, instead of pairs that each must install while the member migrates too.
+fn migrate(vfs: &Arc<dyn Vfs>, data_dir: &Path, meter: Meter<'_>) -> Result<()> {
+    let dir = StateDir::lock(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
+    let resources = LsmResources::default();
+    let mut store = Store::open(state::open(&dir, &resources)?)?;
+    let mut tell = Stage::Defragment.begin(store.size()?.in_use, meter);
+    loop {
+        match store.rewrite_into(|old| state::migrate(&dir, &resources, old), COPIED_BYTES_MAX)? {
+            Rewritten::Partly { copied_bytes } => tell(copied_bytes),
+            Rewritten::Wholly(_) => return Ok(()),
+            Rewritten::Failed(error) => {
+                tracing::warn!(%error, "the state stays in redb, so the others join more slowly");
+                return Ok(());
+            }
+        }
+        if let Some(step) = store.next_file_compaction()? {
+            step();
+        }
+    }
 }
 
 /// Takes the other members out of `identity`, and records them as `member add` would. Returns their

@@ -1,8 +1,9 @@
 //! Writes one batch, reads a range back, and deletes what an unfinished restore has left.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_tikv_client::{Error as ClientError, Region, check_raw_error};
 use quorate_tikv_proto::kvrpcpb::{self as pb, KvPair, Mutation, Op};
 
@@ -126,13 +127,20 @@ impl Writer<'_> {
     }
 
     pub(super) async fn require_empty(self) -> Result<()> {
-        for space in DataSpace::ALL {
-            match Box::pin(self.verify(space, Scope::from(space).range(), &[])).await {
-                Err(Error::Mismatch { key, .. }) => return Err(Error::NotEmpty { space, key }),
-                checked => checked?,
-            }
+        let starts = DataSpace::ALL.map(|space| (space, Scope::from(space).range().start));
+        match self.verify_no_more(starts.into()).await {
+            Err(Error::Mismatch { space, key, .. }) => Err(Error::NotEmpty { space, key }),
+            checked => checked,
         }
-        Ok(())
+    }
+
+    /// Fails if a space has a key from its given one on. Each scan visits one region after another,
+    /// so the spaces are read side by side.
+    pub(super) async fn verify_no_more(self, starts: BTreeMap<DataSpace, Bytes>) -> Result<()> {
+        let scans = starts.into_iter().map(|(space, start)| {
+            Box::pin(self.verify(space, start..Scope::from(space).range().end, &[]))
+        });
+        join_all(scans).await.into_iter().collect()
     }
 
     /// Deletes all keys but the marker.

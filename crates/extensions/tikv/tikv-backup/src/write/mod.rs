@@ -91,9 +91,7 @@ pub(crate) async fn fill(
     while let Some(expired) = batches.try_next().await? {
         expired_keys += expired;
     }
-    for (space, start) in uncovered {
-        writer.verify(space, start..Scope::from(space).range().end, &[]).await?;
-    }
+    writer.verify_no_more(uncovered).await?;
     Box::pin(keyspaces::create_all(client, keyspaces)).await?;
     client.unmark(&mark).await?;
     Ok(expired_keys)

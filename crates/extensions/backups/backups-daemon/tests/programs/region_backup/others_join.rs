@@ -144,6 +144,7 @@ fn clients_wait_until_a_majority_has_joined_the_restored_member() {
 
     let _b = hosts.join("b", flags);
     assert_eq!(hosts.ctl_at_last("b", "get etcd"), "etcd\nvalue\n");
+    wait_logged(&hosts.home().join("b.log"), "table files");
     hosts.ctl_at_last("a", "put k v");
     assert!(!hosts.doctor("a").contains("restore-unfinished"));
     let _c = hosts.join("c", flags);
