@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::{
-    backend::{Backend, MembersChange, ServerError},
+    backend::{Admitted, Backend, MembersChange, ServerError},
     layers::BackendLayers,
 };
 use quorate_etcd_disk::backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
@@ -86,16 +86,22 @@ fn restored_lease_gets_its_whole_time_once_clients_are_let_in() {
     cluster.pass_ms(20_000);
 
     let handle = cluster.handle(0);
+    // A command that passes the gate is stopped at its admission.
+    let propose = |cluster: &mut Cluster, command: &Command| {
+        cluster.wait(handle.propose(command, async { Err::<Admitted, _>(ServerError::Stopped) }))
+    };
     let step = |next| Command::Setting(handle.reader().restore_step(next).unwrap());
     let fact = handle.unfinished_restore();
     let write = Command::Put(PutRequest { key: "k".into(), ..PutRequest::default() });
-    assert!(matches!(cluster.propose(0, &write), Err(ServerError::RestoreUnfinished(_))));
+    assert!(matches!(propose(&mut cluster, &write), Err(ServerError::RestoreUnfinished(_))));
     assert!(matches!(handle.admit_read(true), Err(ServerError::RestoreUnfinished(_))));
-    let skipped = cluster.propose(0, &step(UnfinishedRestore::default()));
+    let skipped = propose(&mut cluster, &step(UnfinishedRestore::default()));
     assert!(matches!(skipped, Err(ServerError::Refused(_))));
-    cluster.propose(0, &step(fact.without_loader())).unwrap();
+    let given_up = step(fact.without_loader());
+    assert!(matches!(propose(&mut cluster, &given_up), Err(ServerError::Stopped)));
+    cluster.propose(0, &given_up).unwrap();
     cluster.run_until(|_| !handle.unfinished_restore().stands());
-    assert!(matches!(cluster.propose(0, &step(fact)), Err(ServerError::Refused(_))));
+    assert!(matches!(propose(&mut cluster, &step(fact)), Err(ServerError::Refused(_))));
     cluster.pass_ms(4_000);
     assert!(handle.reader().lease(7).unwrap().is_some());
     cluster.run_until(|_| handle.reader().lease(7).unwrap().is_none());

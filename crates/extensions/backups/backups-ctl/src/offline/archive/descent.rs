@@ -91,6 +91,8 @@ impl Descent {
             }
             return Ok(Self(note));
         }
+        // The host that never started would take one step for the default, and join the old attempt.
+        let bump = if splits_from.is_some() { bump.max(2 * REVISION_STEP) } else { bump };
         if let Some(history) = splits_from {
             output::complain(format_args!(
                 "Warning: this restore point was restored before, as the archive {history}, and a \

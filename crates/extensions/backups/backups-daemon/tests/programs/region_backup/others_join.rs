@@ -121,6 +121,8 @@ fn clients_wait_until_a_majority_has_joined_the_restored_member() {
     let flags = "--archive-to=saved --backup-dir=loose";
     let alone = hosts.start("a", flags);
     let absent = hosts.id("c");
+    // The restore has left table files, which the others can fetch.
+    assert!(!fs::read_to_string(hosts.home().join("a.log")).unwrap().contains("migrating"));
     drop(alone);
     let _a = hosts.start("a", flags);
     hosts.ctl_at_last("a", "endpoint status");
@@ -144,7 +146,6 @@ fn clients_wait_until_a_majority_has_joined_the_restored_member() {
 
     let _b = hosts.join("b", flags);
     assert_eq!(hosts.ctl_at_last("b", "get etcd"), "etcd\nvalue\n");
-    wait_logged(&hosts.home().join("b.log"), "table files");
     hosts.ctl_at_last("a", "put k v");
     assert!(!hosts.doctor("a").contains("restore-unfinished"));
     let _c = hosts.join("c", flags);
