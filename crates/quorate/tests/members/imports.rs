@@ -181,6 +181,30 @@ async fn founders_may_differ_by_a_value_outside_of_their_collections() {
 }
 
 #[tokio::test]
+async fn founders_of_two_releases_may_write_the_same_data_differently() {
+    /// The next release of [`Stamped`], which keeps its prices in cents.
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct InCents(Stamped);
+
+    impl Machine for InCents {
+        type Command = u64;
+        type Answer = ();
+        type Codec = MessagePack;
+        type Snapshot = Self;
+
+        fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<()>, BoxError> {
+            self.0.apply(batch)
+        }
+    }
+    let cluster = Cluster::new(28999, 2);
+    let prices = (0..100).map(|item| (item, 100 * item)).collect();
+    let old = config(&cluster, 1).launch(stamped(0)).unwrap();
+    let new = config(&cluster, 2).launch(InCents(Stamped { prices, ..stamped(0) })).unwrap();
+    old.propose(&7).await.unwrap();
+    assert_eq!(new.read(|it| it.0.lost).await, Ok(7));
+}
+
+#[tokio::test]
 async fn order_of_an_initial_map_forces_no_snapshot_on_a_restart_or_a_new_member() {
     let cluster = Cluster::new(28959, 1);
     // No snapshot can hold the state after this command.
