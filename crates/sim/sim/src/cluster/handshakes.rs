@@ -91,6 +91,11 @@ impl World {
             .is_none_or(|peer_info| self.admits(member, peer, peer_info) == Admission::Admitted)
     }
 
+    /// Whether `member` admits the process that `peer` runs now.
+    fn would_reach(&mut self, member: usize, peer: usize) -> bool {
+        self.peer_info(peer).is_some_and(|it| self.admits(member, peer, it) == Admission::Admitted)
+    }
+
     /// Delivers a message, if the receiver admits the sender.
     pub(super) fn arrive(
         &mut self,
@@ -122,6 +127,10 @@ impl World {
                 }
                 Admission::Unavailable => return self.after_event(to),
             }
+        }
+        // The message was for the former disk, and no connection leads from its sender to this one.
+        if self.handshakes.is_wiped(to) && !self.would_reach(from, to) {
+            return self.after_event(to);
         }
         let Some(sender) = self.members.get(from).map(|one| one.id) else { return Ok(()) };
         let now = self.now;
