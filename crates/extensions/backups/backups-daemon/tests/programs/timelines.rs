@@ -233,7 +233,9 @@ fn drill_writes_no_backup_and_cannot_claim() {
         ["own", "drill"].map(|it| Host::new(home, it, "prod", &format!("{archive}\n{schedule}")));
     let member = own.start();
     own.save("first");
-    drop(member);
+    let timelines = || fs::read_dir(home.join("saved/timelines")).map_or(0, Iterator::count);
+    wait_until("the timeline is recorded", || timelines() == 1);
+    member.end(Signal::TERM);
     let before = run(home, "backup list saved").unwrap();
     let flags = drill.restore("saved --to-latest --dry-run").unwrap();
     assert!(flags.ends_with(" --bump-revision 1000000000\n") && !home.join("drill").exists());
@@ -247,7 +249,7 @@ fn drill_writes_no_backup_and_cannot_claim() {
     }
     member.end(Signal::TERM);
     assert_eq!(run(home, "backup list saved").unwrap(), before);
-    assert_eq!(fs::read_dir(home.join("saved/timelines")).unwrap().count(), 1);
+    assert_eq!(timelines(), 1);
 }
 
 #[test]
