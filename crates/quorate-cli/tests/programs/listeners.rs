@@ -392,11 +392,20 @@ fn ghsa_q7fx_wm2p_qfj8_a_peer_with_a_certificate_for_another_host_is_not_believe
 #[test]
 fn cve_2020_7219_one_address_has_only_so_many_connections() {
     let site = Site::new();
-    let address = format!("127.0.0.1:{}", free_ports());
-    let _member =
-        site.alone(&format!("http://{address},{CLIENT}"), "--max-connections-per-address 2");
-    let held = [connect(&address), connect(&address)];
+    let [address, probed] = [(); 2].map(|()| format!("127.0.0.1:{}", free_ports()));
+    let flags = format!("--max-connections-per-address 2 --listen-metrics-urls http://{probed}");
+    let _member = site.alone(&format!("http://{address},{CLIENT}"), &flags);
+    // A connection with an open call makes room for no other.
+    let held = [(); 2].map(|()| {
+        let body = r#"{"create_request":{"key":"YQ=="}}"#;
+        let mut socket = connect(&address);
+        write!(socket, "POST /v3/watch HTTP/1.1\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+            .unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        socket
+    });
     assert_eq!(exchange(connect(&address), "GET /livez", ""), "");
+    assert!(exchange(connect(&probed), "GET /livez", "").starts_with("HTTP/1.1 200"));
     let metrics = site.ask(CLIENT, &site.issue("ann", &[], &[]), "GET /metrics", "");
     assert!(metrics.contains("quorate_client_connections_refused_total 1\n"));
     drop(held);

@@ -74,7 +74,9 @@ async fn leases_and_their_keys_are_listed_in_slices() {
 #[test]
 fn connections_beyond_their_number_wait() {
     let home = home(Limits { connections_max: 1, ..Limits::default() });
-    let holder = TcpStream::connect(home.address).unwrap();
+    let mut holder = TcpStream::connect(home.address).unwrap();
+    holder.write_all(b"GET /version HTTP/1.1\r\n\r\n").unwrap();
+    holder.read_exact(&mut [0]).unwrap();
     let mut waiter = TcpStream::connect(home.address).unwrap();
     waiter.write_all(b"GET /version HTTP/1.1\r\nconnection: close\r\n\r\n").unwrap();
     // A probe is served meanwhile.

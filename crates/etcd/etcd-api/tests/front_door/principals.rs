@@ -50,7 +50,7 @@ impl Member {
         let server = home().server;
         as_root(&server, Command::RaiseLevel(FEATURE_LEVEL_TENANTS));
         if is_divided {
-            let quota = Quota { prefix: "any/".into(), ..Quota::default() };
+            let quota = Quota { prefix: "any/".into(), bytes_max: 0, keys_max: 1 };
             as_root(&server, AuthChange::QuotaSet(quota));
         }
         for number in 0..400 {

@@ -128,7 +128,7 @@ async fn user_never_takes_the_last_leases_once_tenants_have_limits() {
     for (has_limits, shares) in [(false, [10, 0]), (true, [5, 3])] {
         let server = member_at(FEATURE_LEVEL_TENANTS);
         if has_limits {
-            as_root(&server, AuthChange::QuotaSet(quota("any/", 0, 0)));
+            as_root(&server, AuthChange::QuotaSet(quota("any/", 0, 1)));
         }
         let settings = settings(Limits { leases_max: 10, ..Limits::default() });
         let front = Front::new(server, settings, Arc::default());
@@ -170,7 +170,7 @@ async fn user_never_takes_the_last_watchers_once_tenants_have_limits() {
     };
     let mut held = vec![watch(ANN).await.unwrap(), watch(ANN).await.unwrap()];
     assert!(watch(ANN).await.is_some(), "without limits there are no shares");
-    as_root(&server, AuthChange::QuotaSet(quota("any/", 0, 0)));
+    as_root(&server, AuthChange::QuotaSet(quota("any/", 0, 1)));
     assert!(watch(ANN).await.is_none());
     assert!(watch(BOB).await.is_some());
     held.pop();
@@ -271,7 +271,7 @@ fn isolation_is_judged_again_after_each_change() {
     as_root(&server, AuthChange::QuotaSet(quota("bob/", 1_000, 0)));
     assert_eq!(found(), "");
     set_rate(&server, BOB, 10, 0);
-    assert!(found().ends_with("no rate: ann."), "{}", found());
+    assert!(found().ends_with("no rate of requests: ann."), "{}", found());
 }
 
 #[tokio::test]

@@ -208,7 +208,9 @@ impl Listener {
                 AcceptedStream::Tcp(_, remote) => Some(*remote),
                 AcceptedStream::Unix(_) => None,
             };
-            let slot = slots.take(remote.map(|it| it.ip())).await;
+            // A kubelet's probe shares its address with the clients on its host.
+            let address = remote.filter(|_| role != ListenerRole::Metrics).map(|it| it.ip());
+            let slot = slots.take(address).await;
             let remote = remote.map(tracing::field::display);
             if let Some(slot) = slot {
                 tracing::debug!(remote, "a client connected");

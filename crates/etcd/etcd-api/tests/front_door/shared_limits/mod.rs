@@ -96,7 +96,10 @@ fn member() -> Memory {
 }
 
 fn with_tenants(server: Memory) -> Memory {
-    as_root(&server, AuthChange::QuotaSet(Quota { prefix: "any/".into(), ..Quota::default() }));
+    as_root(
+        &server,
+        AuthChange::QuotaSet(Quota { prefix: "any/".into(), bytes_max: 0, keys_max: 1 }),
+    );
     for user in [ANN, BOB, ROOT] {
         let password = bcrypt::hash(user, 4).unwrap().into();
         let changed = User { name: user.into(), password, ..User::default() };

@@ -84,8 +84,8 @@ async fn others_connect(home: &Home) {
     }
 }
 
-/// One user leaks connections with open calls, and then connections that send nothing.
-async fn of_leaks(limits: Limits, series: &str) {
+/// One user leaks connections with open calls, and then `silent` connections that send nothing.
+async fn of_leaks(limits: Limits, silent: usize, series: &str) {
     let home = home(limits);
     let token = token(home.channel().await, ANN).await;
     let mut leaked = Vec::new();
@@ -95,19 +95,20 @@ async fn of_leaks(limits: Limits, series: &str) {
     let hits = metric(&home, series);
     assert!(hits > 0);
     others_connect(&home).await;
-    let _silent = [(); CONNECTIONS].map(|()| TcpStream::connect(home.address).unwrap());
+    let _silent: Vec<_> = (0..silent).map(|_| TcpStream::connect(home.address).unwrap()).collect();
     others_connect(&home).await;
     assert!(metric(&home, series) > hits);
 }
 
 pub(super) async fn connections() {
     let limits = Limits { connections_max: 16, ..<_>::default() };
-    of_leaks(limits, "quorate_limit_hits_total{limit=\"connections\"}").await;
+    of_leaks(limits, CONNECTIONS, "quorate_limit_hits_total{limit=\"connections\"}").await;
 }
 
 pub(super) async fn address_connections() {
     let limits = Limits { connections_of_address_max: 16, ..<_>::default() };
-    of_leaks(limits, "quorate_client_connections_refused_total").await;
+    // A burst of silent ones would fill the address until their grace has ended.
+    of_leaks(limits, 3, "quorate_client_connections_refused_total").await;
 }
 
 #[tokio::test]

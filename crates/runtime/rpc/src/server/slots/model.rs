@@ -63,13 +63,19 @@ impl Story {
         let slots = rng.usize(40..80);
         let is_divided = rng.bool();
         let acts = [Act::Silent, Act::Login, Act::StuckLogin, Act::Get, Act::Watch];
+        let act = acts[rng.usize(..acts.len())];
         Self {
             seed,
+            // Without tenants, open calls that fill an address keep it.
             slots,
-            of_address: if is_divided && rng.u8(..3) == 0 { slots / 2 } else { 0 },
+            of_address: if rng.u8(..3) == 0 && (is_divided || act != Act::Watch) {
+                slots / 2
+            } else {
+                0
+            },
             is_divided,
             leaked: rng.usize(slots..4 * slots),
-            act: acts[rng.usize(..acts.len())],
+            act,
             has_certificate: rng.bool(),
             hosts: [1, 3, 250][rng.usize(..3)],
         }

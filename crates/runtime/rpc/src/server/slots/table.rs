@@ -104,8 +104,9 @@ impl Table {
         if let Some(full) =
             neighbours.filter(|it| (1..=it.len()).contains(&limits.connections_of_address_max))
         {
-            // Tenants may share an address, and the newcomer may be any of them.
-            displaced = self.is_divided().then(|| self.yielding(full, now)).flatten();
+            // Users may share an address, and the newcomer may be any of them. It cannot wait, since
+            // other addresses would wait behind it.
+            displaced = self.yielding(full, now);
             if displaced.is_none() {
                 self.transport.metrics.connections_refused.increment();
                 return Arrival::Refused;

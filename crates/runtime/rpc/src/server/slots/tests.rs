@@ -223,7 +223,9 @@ async fn newcomers_keep_their_grace_at_a_server_that_has_long_been_full() {
         let root = port.idle("root");
         advance(GRACE).await;
         let mut newcomers: Vec<_> = (1..GUESTS_MAX).map(|_| port.probe()).collect();
-        newcomers.iter().for_each(|it| it.slot.set_busy(is_busy));
+        for newcomer in &newcomers {
+            newcomer.slot.set_busy(is_busy);
+        }
         let began = Instant::now();
         let first_leaves = async {
             newcomers[0].slot.evicted().await;
@@ -240,7 +242,9 @@ async fn newcomers_get_the_room_of_the_largest_principal_but_without_tenants_onl
     for (is_divided, busy, kept) in [(false, 0, 28), (false, 35, 35), (true, 35, 28)] {
         let port = Port::new(40, 0, false);
         let mut red = port.many(40, Port::idle, "red");
-        red[..busy].iter().for_each(|it| it.slot.set_busy(true));
+        for client in &red[..busy] {
+            client.slot.set_busy(true);
+        }
         port.transport.division().set(is_divided);
         let first = port.probe();
         advance(GRACE).await;
@@ -284,21 +288,24 @@ async fn each_burst_gets_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_address_refuses_or_among_tenants_closes_a_connection_of_its_largest() {
-    for is_divided in [false, true] {
+async fn full_address_closes_a_connection_of_its_largest_or_else_refuses() {
+    for (is_divided, is_busy) in [(false, false), (false, true), (true, true)] {
         let port = Port::new(100, 3, is_divided);
         let mut clients = Vec::from(["blue", "red", "red"].map(|user| port.idle(user)));
+        for client in &clients {
+            client.slot.set_busy(is_busy);
+        }
         let fourth = port.silent(HOST);
-        assert_eq!(fourth.is_some(), is_divided);
-        assert_eq!(evicted(&clients), if is_divided { vec![1] } else { vec![] });
+        let expected = if is_divided { vec![2] } else { Vec::from_iter((!is_busy).then_some(1)) };
+        assert_eq!((fourth.is_none(), evicted(&clients)), (expected.is_empty(), expected));
         assert!(port.silent([10, 0, 0, 2]).is_some());
         assert_eq!(port.refused(), 1);
-        clients.pop();
-        let third = port.silent(HOST);
-        assert!(third.is_some() && !clients[0].slot.is_evicted());
+        clients.truncate(1);
+        let newer = [port.silent(HOST).unwrap(), fourth.or_else(|| port.silent(HOST)).unwrap()];
         assert_eq!(port.refused(), 1);
         assert!(port.silent(HOST).is_none(), "the others still count, and have their grace");
         advance(GRACE).await;
-        assert_eq!(port.silent(HOST).is_some(), is_divided);
+        assert!(port.silent(HOST).is_some() && evicted(&newer).len() == 1);
+        assert_eq!(evicted(&clients), []);
     }
 }

@@ -309,7 +309,7 @@ async fn member_and_joined_store_divide_their_requests_once_the_cluster_has_a_qu
         errors.iter().any(|it| it.server_is_busy.is_some() && it.message.contains("its share"))
     };
     assert!(!is_divided(0).await && !is_divided(1).await);
-    cluster.run("root", "quota set /any/");
+    cluster.run("root", "quota set /any/ --keys 1");
     for nth in [0, 1] {
         let wait = Wait::begin();
         while !is_divided(nth).await {

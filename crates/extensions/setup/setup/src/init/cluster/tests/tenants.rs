@@ -70,7 +70,7 @@ fn tenants_that_can_stop_or_read_each_other_are_warned_of() {
         assert_has(&said, words);
     }
     let mut larger = with_limits("a");
-    larger.cluster.as_mut().unwrap().quota_bytes = Some(10 << 30);
+    larger.cluster.as_mut().unwrap().quota_bytes = Some(40 << 30);
     assert!(!warnings(&Act::Update, &larger).contains("quota-backend-bytes"));
 }
 
