@@ -2,7 +2,7 @@
 //!
 //! There is a line for each public item of those libraries, and for each member of a type of an
 //! internal crate that such a line names, and so on. An addition can break programs too: a variant
-//! of an exhaustive enum, a field of a struct that programs can build, a trait's function without a
+//! of an exhaustive enum, a field of a struct that programs can build, a trait's item without a
 //! default. So each such type has a `closed` line that lists its members. Private modules are left
 //! out of all paths, so code may move.
 //!
@@ -209,7 +209,10 @@ fn members(description: &Value, item: &Value) -> Option<String> {
     ];
     let place = places.into_iter().find(|place| item.pointer(place).is_some() && !is_open)?;
     let items = list(item, place).filter_map(|id| description.get("index")?.get(id.to_string()));
-    let required = items.filter(|member| !is(member, "/inner/function/has_body", true));
+    let required = items.filter(|member| {
+        !is(member, "/inner/function/has_body", true)
+            && member.pointer("/inner/assoc_const/value").is_none_or(Value::is_null)
+    });
     let names: BTreeSet<_> = required.filter_map(|member| member.get("name")?.as_str()).collect();
     Some(Vec::from_iter(names).join(", "))
 }
@@ -310,13 +313,18 @@ mod tests {
             "index": {
                 "1": { "crate_id": 0, "inner": variants },
                 "2": { "crate_id": 0, "inner": variants, "attrs": ["non_exhaustive"] },
-                "3": { "crate_id": 0, "inner": { "trait": { "items": [6, 7] } } },
+                "3": { "crate_id": 0, "inner": { "trait": { "items": [6, 7, 8, 9] } } },
                 "4": { "name": "X" },
                 "5": { "name": "Y" },
                 "6": { "name": "needed", "inner": { "function": { "has_body": false } } },
                 "7": { "name": "given", "inner": { "function": { "has_body": true } } },
+                "8": { "name": "NEEDED", "inner": { "assoc_const": { "value": null } } },
+                "9": { "name": "GIVEN", "inner": { "assoc_const": { "value": "0" } } },
             },
         });
-        assert_eq!(closed_types(&description), ["closed q::A { X, Y }", "closed q::T { needed }"]);
+        assert_eq!(
+            closed_types(&description),
+            ["closed q::A { X, Y }", "closed q::T { NEEDED, needed }"]
+        );
     }
 }
