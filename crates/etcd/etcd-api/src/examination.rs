@@ -1,13 +1,9 @@
 //! The health of a member in any mode of consensus: the findings that a backend shows, the
 //! report that the member serves, and its answers to peers.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Weak},
-};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_duties::{
     AppliedState, FULL_DISKS_ALARM_ID, HealthFinding, HealthReport, ListedMember, ProcessHealth,
     QuorumMember, QuorumView,
@@ -18,11 +14,7 @@ use quorate_duties::{
         space::TENANT_QUOTA_LOW,
     },
 };
-use quorate_etcd_isolation::{Setup, judge};
-use quorate_etcd_kv::{
-    Reader, StoredSetting,
-    auth::{AuthStore, Tenants},
-};
+use quorate_etcd_kv::{StoredSetting, auth::Tenants};
 use quorate_etcd_proto::{
     etcdserverpb::{AlarmMember, AlarmType, Member},
     inspect::QuotaUsage,
@@ -150,35 +142,6 @@ pub fn examine_key_space(
         report.check("the tenants' isolation", risks);
     }
     examine_tenants(reader.auth().tenants(), report);
-}
-
-/// The last judgement of the tenants' isolation. It reads all users and roles, and a member examines
-/// itself for every scrape of its metrics, so it is repeated only after a change.
-#[derive(Debug, Default)]
-pub(crate) struct IsolationCache(Mutex<Judgement>);
-
-#[derive(Debug, Default)]
-struct Judgement {
-    auth: Weak<AuthStore>,
-    quota_bytes: u64,
-    serves_tikv: bool,
-    findings: Vec<HealthFinding>,
-}
-
-impl IsolationCache {
-    fn findings(&self, reader: &Reader, quota_bytes: u64) -> Vec<HealthFinding> {
-        let auth = Arc::downgrade(reader.auth());
-        let serves_tikv = matches!(reader.store_table(), Ok(Some(it)) if !it.stores.is_empty());
-        let mut last = self.0.lock();
-        if !last.auth.ptr_eq(&auth)
-            || (last.quota_bytes, last.serves_tikv) != (quota_bytes, serves_tikv)
-        {
-            let database_bytes_max = Some(quota_bytes).filter(|bytes| *bytes > 0);
-            let setup = Setup { database_bytes_max, serves_tikv, ..Setup::from(&**reader.auth()) };
-            *last = Judgement { auth, quota_bytes, serves_tikv, findings: judge(&setup) };
-        }
-        last.findings.clone()
-    }
 }
 
 /// A tenant at its limit is no danger to the cluster, so no finding is critical.

@@ -37,6 +37,7 @@ mod front;
 mod grpc;
 pub mod handle;
 mod http;
+mod isolation_cache;
 pub mod metrics;
 pub mod open_views;
 pub mod serve;

@@ -173,7 +173,7 @@ families! {
         pub transport: TransportMetrics = transport_with_methods();
         /// The subsystems of this process, which report its health.
         pub subsystems: quorate_duties::SubsystemRegistry;
-        pub(crate) isolation: crate::examination::IsolationCache;
+        pub(crate) isolation: crate::isolation_cache::IsolationCache;
         /// This member's signature suite; `None`: it signs nothing.
         pub evidence: Mutex<Option<&'static str>>;
         /// The reads that are part of a write or a transaction.

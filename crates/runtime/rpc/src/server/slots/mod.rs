@@ -129,7 +129,8 @@ impl ConnectionSlot {
             return None;
         }
         self.slots.changed.notify_waiters();
-        let (slots, id) = (Arc::clone(&self.slots), self.id);
+        let slots = Arc::clone(&self.slots);
+        let id = self.id;
         Some(async move {
             // A guest may become entitled to a slot although no connection closes.
             loop {
