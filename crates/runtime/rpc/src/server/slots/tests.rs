@@ -184,6 +184,14 @@ async fn connection_that_changes_its_principal_is_charged_anew() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn connection_that_changes_its_principal_keeps_its_slot_at_a_full_server() {
+    let port = Port::new(4, 0, false);
+    let red = port.many(4, Port::idle, "red");
+    assert!(red[3].ask("blue"));
+    assert_eq!(evicted(&red), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn newcomers_hold_no_slot_and_shrink_no_share() {
     for (is_divided, served) in [(false, 4), (true, 2)] {
         let port = Port::new(4, 0, is_divided);
@@ -281,9 +289,9 @@ async fn each_burst_gets_its_grace() {
     let port = Port::new(1, 0, false);
     let _holder = port.busy("red");
     for _ in 0..2 {
+        advance(GRACE).await;
         let guests = port.many(GUESTS_MAX, Port::busy, "red");
         assert!(port.silent(HOST).is_none() && evicted(&guests).is_empty());
-        advance(GRACE).await;
     }
 }
 
