@@ -185,7 +185,8 @@ fn restore_brings_the_description_into_force_and_refuses_an_older_copy() {
     put_back(&newer);
     take_steps(&home, &to_earlier).unwrap();
     let _members = start(&home, &["a"]);
-    assert_eq!(wait_for(|| ctl(&home, "user list")), "app\nroot\n");
+    wait_for(|| ctl(&home, "endpoint health"));
+    assert_eq!(ctl(&home, "user list").unwrap(), "app\nroot\n");
     ctl(&home, "--user=app:secret put /app/a b").unwrap();
     assert!(ctl(&home, "--user=app:secret get /old/a").unwrap_err().contains("permission denied"));
     assert!(!run(&home, "init prod").unwrap().contains("quorate ctl"));
@@ -269,7 +270,7 @@ fn tenants_come_into_force_while_serving_and_in_a_restore() {
     drop(members);
     fs::remove_dir_all(home.join("prod/hosts/a/data")).unwrap();
     let restore = "backup restore limited.db --config-file=prod/hosts/a/quorate.yaml \
-                   --description=prod/description.yaml";
+                   --description=prod/description.yaml --skip-regions";
     let refusal = run(home, &format!("{restore} --feature-level=6")).unwrap_err();
     assert!(refusal.contains("need feature level 7"), "{refusal}");
     run(home, restore).unwrap();

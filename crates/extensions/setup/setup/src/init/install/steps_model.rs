@@ -30,8 +30,15 @@ const LAYOUTS: [(&str, &str); 4] =
 const FILES: [&str; 7] =
     [CONFIGURATION, "backups.conf", "ca.crt", "changes", "tls.key", "tls.crt", "backup.pub"];
 /// The beginnings of the lines that change nothing in the model.
-const NEUTRAL: [&str; 6] =
-    ["#", "set -e", ". ctl.env", "retry() ", "fi", "retry quorate ctl member wait"];
+const NEUTRAL: [&str; 7] = [
+    "#",
+    "set -e",
+    ". ctl.env",
+    "retry() ",
+    "fi",
+    "echo 'Waiting",
+    "retry quorate ctl member wait",
+];
 
 /// A member's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

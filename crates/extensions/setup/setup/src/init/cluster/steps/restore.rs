@@ -298,6 +298,7 @@ impl Writer<'_> {
         self.ctl("until retry ", "endpoint health; do :; done");
         if act.restores_once(self.mode()) {
             for host in others {
+                self.lines.push(format!("echo 'Waiting for {} to join.' >&2", host.name));
                 self.ctl("retry ", &format!("member wait {}", host.name));
             }
         } else if self.mode() == Mode::Tikv {
