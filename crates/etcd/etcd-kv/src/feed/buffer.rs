@@ -190,7 +190,7 @@ impl FeedBuffer {
             match kind.rows {
                 _ if reply.is_err() && is_same => self.push(unchanged, None, &[]),
                 Some(rows) if rows.archive.is_transferred() => {
-                    self.push(marked(), Some(command), &[])
+                    self.push(marked(), Some(command), &[]);
                 }
                 // Release 0.5.0 passes the key for tokens on. Its members must agree with this one
                 // on every position, so an entry without effect stands in for the key.
