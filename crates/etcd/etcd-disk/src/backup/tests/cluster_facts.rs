@@ -105,7 +105,7 @@ fn members_with_other_settings_get_another_cluster_id() {
 #[test]
 fn facts_that_etcd_has_passed_on_do_not_count() {
     let source = configured();
-    let mut file = saved(source.reader(), 1).content(Path::new(FILE)).unwrap().to_vec();
+    let mut file = saved(source.reader(), 1).content(Path::new(FILE)).unwrap().clone();
     let row = [&b"consistent_index"[..], &source.applied().index.to_be_bytes()].concat();
     let at = file.windows(row.len()).position(|it| it == row).unwrap();
     file[at + row.len() - 1] += 1;

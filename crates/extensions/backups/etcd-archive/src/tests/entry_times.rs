@@ -55,7 +55,7 @@ fn run(world: &mut World, dice: &mut SplitMix64, has_wrong_clocks: bool) -> Seen
             // A follower's clock concerns no entry.
             15 if is_follower => world.members[number].0.notice_step(world.now_ms, wrong_ms),
             16 if has_wrong_clocks && dice.one_in(2) => {
-                elect_at(world, &mut seen, number, wrong_ms)
+                elect_at(world, &mut seen, number, wrong_ms);
             }
             16 if has_wrong_clocks => {
                 // Only the leader notices it, and another member may archive first.

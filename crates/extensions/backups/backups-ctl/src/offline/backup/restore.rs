@@ -161,7 +161,9 @@ fn restore(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(),
     let places: Vec<_> = places.chain([location.as_path()]).collect();
     let sources: Vec<_> = others.iter().map(|(_, other)| other).chain([&source]).collect();
     description::check(&args.restore, &places, &sources, Restored { backup, is_whole, is_dry })?;
-    backup.into_iter().for_each(|it| warn_of_successors(&sources, it, is_latest));
+    if let Some(backup) = backup {
+        warn_of_successors(&sources, backup, is_latest);
+    }
     if let Some(chosen) = chosen.filter(|_| is_latest) {
         warn_of_newer(&others, owner.as_ref(), chosen);
     }
@@ -256,7 +258,9 @@ pub(in crate::offline) fn compare_archive(
     let is_whole = goal == Goal::Latest;
     let restored = Restored { backup, is_whole, is_dry: false };
     description::check(&args.restore, &[location], &[&source], restored)?;
-    backup.into_iter().for_each(|it| warn_of_successors(&[&source], it, is_whole));
+    if let Some(backup) = backup {
+        warn_of_successors(&[&source], backup, is_whole);
+    }
     Ok(())
 }
 

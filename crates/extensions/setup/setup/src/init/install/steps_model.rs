@@ -155,7 +155,7 @@ impl<'a> World<'a> {
                 [":", ">.restore"] => self.mark.clear(),
                 ["exit"] => break,
                 ["retry", "env", ..] => {
-                    self.running_data(self.described[0]).map(drop).ok_or(Failed)?
+                    self.running_data(self.described[0]).map(drop).ok_or(Failed)?;
                 }
                 // A retired host that cannot be stopped is the operator's duty, as the steps warn.
                 ["on", name, "--stop", "||", "true"] => {
@@ -165,7 +165,7 @@ impl<'a> World<'a> {
                 }
                 ["on", name, ref options @ ..] => self.on(name, options)?,
                 _ if line.contains("ctl endpoint health") => {
-                    self.is_healthy().then_some(()).ok_or(Failed)?
+                    self.is_healthy().then_some(()).ok_or(Failed)?;
                 }
                 _ => unreachable!("the model lacks the line {line}"),
             }
