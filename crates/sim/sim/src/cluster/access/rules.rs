@@ -21,7 +21,7 @@ pub(super) const PREFIXES: [u8; 2] = *b"kr";
 /// The permission that a call needs while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// A certificate with any name.
+    /// A certificate with any name but that of a deleted user.
     Name,
     /// The `root` role.
     Root,
@@ -49,6 +49,8 @@ pub(super) struct Rules {
     pub(super) is_enabled: bool,
     /// The roles of each user.
     users: BTreeMap<String, Vec<String>>,
+    /// The deleted users that the cluster remembers, at a feature level at which that counts.
+    retired: Vec<Bytes>,
     /// Each role's permission for each prefix.
     roles: BTreeMap<String, BTreeMap<u8, Type>>,
 }
@@ -61,8 +63,11 @@ impl Rules {
             let grants = store.permissions(&name)?.iter().filter_map(grant).collect();
             Some((name, grants))
         };
+        let tenants = store.tenants();
+        let retired = tenants.retired_names().filter(|_| tenants.is_in_force());
         Self {
             is_enabled: store.is_enabled(),
+            retired: retired.into_iter().flatten().cloned().collect(),
             users: store.user_names().into_iter().filter_map(user).collect(),
             roles: store.role_names().into_iter().filter_map(role).collect(),
         }
@@ -79,7 +84,9 @@ impl Rules {
         };
         self.has_role(user, ROOT)
             || match need {
-                Need::Name => true,
+                Need::Name => {
+                    self.users.contains_key(user) || !self.retired.iter().any(|it| it == user)
+                }
                 Need::Root => false,
                 Need::Read(prefix) => is_granted(prefix, Type::Read),
                 Need::Write(prefix) => is_granted(prefix, Type::Write),
