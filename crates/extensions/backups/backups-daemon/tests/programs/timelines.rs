@@ -234,8 +234,10 @@ fn drill_writes_no_backup_and_cannot_claim() {
     let member = own.start();
     own.save("first");
     let timelines = || fs::read_dir(home.join("saved/timelines")).map_or(0, Iterator::count);
-    wait_until("the timeline is recorded", || timelines() == 1);
+    wait_until("the timeline is recorded", || timelines() > 0);
     member.end(Signal::TERM);
+    // A backup from before the timeline gets a record of its own.
+    let recorded = timelines();
     let before = run(home, "backup list saved").unwrap();
     let flags = drill.restore("saved --to-latest --dry-run").unwrap();
     assert!(flags.ends_with(" --bump-revision 1000000000\n") && !home.join("drill").exists());
@@ -249,7 +251,7 @@ fn drill_writes_no_backup_and_cannot_claim() {
     }
     member.end(Signal::TERM);
     assert_eq!(run(home, "backup list saved").unwrap(), before);
-    assert_eq!(timelines(), 1);
+    assert_eq!(timelines(), recorded);
 }
 
 #[test]
