@@ -161,6 +161,7 @@ impl Rules {
     /// Authentication is on, and alice has these roles, of which "one" may read `k`.
     pub(super) fn with_alice(roles: &[&str]) -> Self {
         Self {
+            retired: Vec::new(),
             is_enabled: true,
             users: [("alice".into(), roles.iter().map(|role| (*role).into()).collect())].into(),
             roles: [("one".into(), [(b'k', Type::Read)].into())].into(),
