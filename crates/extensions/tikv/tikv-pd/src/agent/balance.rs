@@ -128,6 +128,11 @@ impl Core {
         self: &Arc<Self>,
         new: Option<Vec<ZoneRule>>,
     ) -> Result<Vec<ZoneRule>, PdError> {
+        // A restore's rules are in force once the settings are seeded. An answer from before that
+        // would have a backup, or the next change, leave them out.
+        if !self.config.restored.rules().is_empty() {
+            self.refresh().await?;
+        }
         self.take_catalog(match new {
             Some(rules) => self.write(PlacementCommand::SetRules(rules)).await?,
             None => self.read(PlacementQuery::Catalog).await?,

@@ -313,3 +313,22 @@ fn listeners_get_only_the_messages_of_programs() {
     cluster.pass(1);
     assert_eq!(*inbox.0.lock(), [StoreEvent::Message(StoreId(1), "hello".into())]);
 }
+
+#[test]
+fn restored_rules_are_in_the_first_answer() {
+    for seed in 0..8 {
+        let mut cluster = Cluster::with(3, seed, |config| {
+            let rule = quorate_tikv_placement::ZoneRule {
+                start: "a".into(),
+                end: "b".into(),
+                permitted: Vec::new(),
+                zones: vec!["east".into()],
+                leader: "east".into(),
+            };
+            config.restored = crate::SavedSettings::new(&[].into(), vec![rule]);
+        });
+        let core = cluster.core(1);
+        let rules = cluster.run(async move { core.rules(None).await }).unwrap();
+        assert_eq!(rules.len(), 1, "seed {seed}");
+    }
+}
