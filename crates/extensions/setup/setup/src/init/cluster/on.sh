@@ -32,9 +32,14 @@ case "${1:-}" in
 esac
 
 # usage: send MARK [ARGUMENTS OF tar]. The host gets an empty file with the name MARK.
+# A run locks its directory. One that is not locked is that of a killed run, and may hold keys.
 send() {
     # shellcheck disable=SC2016 # The host's shell expands these.
-    there='home=$(mktemp -d -p /dev/shm) && trap "rm -rf $home" EXIT && trap "exit 1" HUP INT PIPE TERM &&
+    there='for left in /dev/shm/*/.quorate-on; do
+            [ ! -O "$left" ] || flock -n "${left%/*}" rm -rf "${left%/*}" </dev/null
+        done 2>/dev/null
+        home=$(mktemp -d -p /dev/shm) && trap "rm -rf $home" EXIT && trap "exit 1" HUP INT PIPE TERM &&
+        exec 9<"$home" && { ! flock 9 2>/dev/null || : >"$home/.quorate-on"; } &&
         mkdir "$home/files" && tar -x -m --no-same-owner -C "$home/files" && : >"$home/files/'$1'" &&
         $([ "$(id -u)" = 0 ] || echo sudo -n) sh "$home/files/install.sh"'
     shift

@@ -129,3 +129,29 @@ fn members_in_place_bootstrap_no_cluster_after_a_restore() {
     prod.script(&Act::Update, Observation::default()).unwrap();
     assert_eq!(joins(), [false; 2]);
 }
+
+#[test]
+fn files_of_a_killed_run_are_deleted_by_the_next_but_not_those_of_a_running_one() {
+    let prod = Directory::new("a", Mode::Raft);
+    let memory = prod.path.join("memory");
+    fs::create_dir(&memory).unwrap();
+    // This host has its own /dev/shm, and `action` stands for its install.sh.
+    let on = |action: &str| {
+        let ssh = prod.path.join("ssh");
+        let edits = format!("s|/dev/shm|{}|g; s|$(. .*install.sh\"|{action} #|", memory.display());
+        fs::write(&ssh, format!("exec sh -c \"$(printf %s \"$2\" | sed '{edits}')\"")).unwrap();
+        let mut on = Command::new("sh");
+        on.arg(prod.path.join("on")).args(["a", "--stage"]);
+        on.env("QUORATE_SSH", format!("sh {}", ssh.display())).output().unwrap().status.success()
+    };
+    let left = || fs::read_dir(&memory).unwrap().map(|it| it.unwrap().path()).collect::<Vec<_>>();
+    assert!(!on("kill -9 $$"));
+    let [killed] = left().try_into().unwrap();
+    assert!(killed.join("files/backup.key").exists());
+    let running = fs::File::open(&killed).unwrap();
+    running.lock().unwrap();
+    assert!(on("true"));
+    assert_eq!(left(), [killed]);
+    running.unlock().unwrap();
+    assert!(on("true") && left().is_empty());
+}
