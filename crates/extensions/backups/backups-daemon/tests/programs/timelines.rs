@@ -479,15 +479,19 @@ fn past_is_read_across_a_restore_and_a_successor_with_another_token_is_named() {
         assert!(output.status.success(), "{output:?}");
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
+    let archives = || {
+        let folders = fs::read_dir(home.join("saved/histories")).unwrap();
+        folders.map(|it| it.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
+    };
     let member = old.start();
     old.save("first");
     drop(member);
+    // The names of two archives that begin in one second are in no order.
+    let earlier = archives();
     new.restore("saved --to-latest").unwrap();
     let member = new.start();
     new.save("second");
-    let listing = said("backup list saved");
-    let archive = listing.lines().filter_map(|it| it.strip_prefix("history ")).next_back().unwrap();
-    let archive = archive.split([':', ' ']).next().unwrap();
+    let archive = archives().into_iter().find(|it| !earlier.contains(it)).unwrap();
     staging.restore(&format!("saved --to-latest --history {archive}")).unwrap();
     let _staging = staging.start();
     staging.save("foreign");

@@ -203,6 +203,10 @@ fn regions_are_loaded_without_client_ports_before_any_client_is_let_in() {
     let others = ["a", "c"].map(|name| hosts.join(name, flags));
     assert_eq!(hosts.ctl_at_last("a", "get etcd"), "etcd\nvalue\n");
     assert!(!hosts.home().join("b/member/quorate/restore.regions").exists());
+    for name in ["a", "c"] {
+        let members = || hosts.ctl_at_last(name, "member list");
+        wait_until("all vote", || !members().contains("true"));
+    }
     hosts.ctl_at_last("c", "get etcd");
     drop((restored, others));
     // The majority had the regions when the first client was let in.
