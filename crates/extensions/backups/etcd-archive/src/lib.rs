@@ -66,7 +66,7 @@ pub use crate::{
     history_record::{Census, HistoryRecord, Parent},
     label::ClusterLabel,
     names::{BaseName, cluster_of},
-    raise::{REVISION_STEP, Raise, RestoreNote},
+    raise::{REVISION_STEP, Raise, RestoreNote, RestoredRegions},
     restore::{Goal, Leg, Restore, RestorePoint},
     retention::{Expiry, expire},
     scheduled_file::ScheduledFile,

@@ -28,6 +28,30 @@ pub struct RestoreNote {
     /// The number by which the revision was raised.
     #[prost(uint64, tag = "4")]
     pub bump: u64,
+    /// The regions that it took, if they came from an archive. Hosts may differ in them.
+    #[prost(message, optional, tag = "5")]
+    pub regions: Option<RestoredRegions>,
+}
+
+/// A restore point of a history's regions. A restored cluster's regions are these until its own
+/// history has a copy.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoredRegions {
+    /// The history that has them.
+    #[prost(string, tag = "1")]
+    pub history: String,
+    /// The timestamp of the transactional keys.
+    #[prost(uint64, tag = "2")]
+    pub timestamp: u64,
+    /// The raw keys are those of the rounds that were sealed up to this timestamp.
+    #[prost(uint64, tag = "3")]
+    pub sealed_max: u64,
+    /// The time of the transactional keys, in Unix milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub transactions_ms: u64,
+    /// The raw keys have every write up to this time.
+    #[prost(uint64, tag = "5")]
+    pub raw_ms: u64,
 }
 
 /// The amount by which a restore raises the revision.
@@ -81,10 +105,11 @@ impl RestoreNote {
         let mut repeats = Vec::new();
         let mut ran_in = None;
         for EarlierRestore { history, note, awaited } in restores {
+            let note = Self { regions: self.regions.clone(), ..note };
             let bump = note.bump;
             let has_started = !awaited.contains(&member);
             // One state may be restored under several names, and gives one cluster id under all.
-            if has_started && (Self { history: self.history.clone(), ..note }) == *self {
+            if has_started && (Self { history: self.history.clone(), ..note.clone() }) == *self {
                 ran_in = Some(history.clone());
             }
             if (Self { bump: self.bump, ..note }) == *self {

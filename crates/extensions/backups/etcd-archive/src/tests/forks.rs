@@ -267,14 +267,16 @@ fn lineage_follows_the_members_at_once_and_the_keys_at_inspections() {
 #[test]
 fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
     let source = original();
-    let note = RestoreNote { history: history(&source), revision: 2, bootstrap_id: 9, bump: 0 };
+    let note =
+        RestoreNote { history: history(&source), revision: 2, bootstrap_id: 9, ..<_>::default() };
     let bump = |note: &RestoreNote, member| note.raise(&[&*source.target], member).unwrap().bump;
     for (twin, expected) in [(1, REVISION_STEP), (2, 2 * REVISION_STEP)] {
         assert_eq!([1, 2, 3].map(|member| bump(&note, member)), [expected; 3]);
         let mut cluster = World::new(Arc::clone(&source.target), None, twin);
         let member = &mut cluster.members[0].0;
         member.directory += u64::from(twin);
-        member.census.restored = Some(RestoreNote { bump: expected, ..note.clone() });
+        member.census.restored =
+            Some(RestoreNote { bump: expected, regions: Some(<_>::default()), ..note.clone() });
         member.census.awaited = vec![3];
         cluster.base().unwrap();
         assert!(lineage(&cluster).to_string().contains("; restored from "));
@@ -303,7 +305,8 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
 
 #[test]
 fn damaged_note_of_a_restore_is_no_note() {
-    let note = RestoreNote { history: "h".into(), revision: 2, bootstrap_id: 9, bump: 5 };
+    let note =
+        RestoreNote { history: "h".into(), revision: 2, bootstrap_id: 9, bump: 5, regions: None };
     let mut content = note.to_file();
     assert_eq!(RestoreNote::from_file(&content), Some(note));
     content[2] ^= 1;

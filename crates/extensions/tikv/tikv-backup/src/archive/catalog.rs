@@ -62,7 +62,7 @@ pub struct RegionRestorePoint {
     /// Transactional keys are restored as of this timestamp.
     pub timestamp: u64,
     /// The states that were sealed up to this timestamp are restored.
-    pub(super) sealed_max: u64,
+    pub sealed_max: u64,
     pub(super) base: Entry,
     pub(super) increments: Vec<Entry>,
     /// The catalog with only the earlier bases.

@@ -5,7 +5,7 @@ use std::{fs::File, io::Write, path::Path};
 use anyhow::{Context, bail};
 use quorate_archive_target::Target;
 use quorate_cli_common::{datadir::RESTORED_FROM, output};
-use quorate_etcd_archive::{REVISION_STEP, Raise, RestoreNote};
+use quorate_etcd_archive::{REVISION_STEP, Raise, RestoreNote, RestoredRegions};
 use quorate_etcd_disk::backup::NewMember;
 use quorate_vfs::{RealVfs, Vfs};
 
@@ -30,6 +30,7 @@ impl Descent {
             // No host can share a random id, so no later restore takes this one for its own.
             bootstrap_id: if member.others_join { 0 } else { member.identity.cluster_id },
             bump: member.bump_revisions,
+            regions: None,
         };
         if note.bump == 0 {
             return Ok(Self(note));
@@ -124,6 +125,11 @@ impl Descent {
             );
         }
         Ok(Self(note))
+    }
+
+    /// Also names the archived `regions` that the restore takes.
+    pub(super) fn with_regions(self, regions: Option<RestoredRegions>) -> Self {
+        Self(RestoreNote { regions, ..self.0 })
     }
 
     /// Leaves the note in the new member's directory.

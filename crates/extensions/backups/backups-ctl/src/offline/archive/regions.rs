@@ -11,10 +11,11 @@ use quorate_cli_common::{
 };
 use quorate_ctl::backup_scratch::Reserve;
 use quorate_etcd_archive::{
-    Catalog, Error, Goal, Offer, Point, RestorableTimes, Restore, RestorePoint,
+    Catalog, Error, Goal, HistoryRecord, Offer, Point, RestorableTimes, Restore, RestoreNote,
+    RestorePoint, RestoredRegions,
 };
 use quorate_tikv_backup::{
-    RegionArchive, RegionCatalog, RegionGoal, RegionGoalKind, RegionMiss, RegionPlan,
+    RegionArchive, RegionCatalog, RegionGoal, RegionGoalKind, RegionMiss, RegionRestorePoint,
     RegionTimeline,
 };
 use quorate_tikv_client::physical_ms;
@@ -125,7 +126,8 @@ pub(in crate::offline) fn explain_time(error: &Error) -> Option<String> {
 /// The regions of one restore.
 pub(in crate::offline) struct RegionRestore {
     archive: RegionArchive,
-    plan: RegionPlan,
+    restore_point: RegionRestorePoint,
+    pub(super) source: RestoredRegions,
 }
 
 impl RegionRestore {
@@ -138,7 +140,13 @@ impl RegionRestore {
         goal: Goal,
         accepts_older: bool,
     ) -> anyhow::Result<Option<Self>> {
-        let Some((archive, timeline)) = open(target, keys)? else { return Ok(None) };
+        let Some((archive, timeline)) = open(target, keys)? else {
+            let inherited = Self::inherited(target, restore_note(target, keys)?.as_ref())?;
+            if let Some(older) = inherited.as_ref().filter(|_| !accepts_older) {
+                tracing::warn!("the archive has no regions of its own{}", older.offer());
+            }
+            return Ok(inherited.filter(|_| accepts_older));
+        };
         let kind = match goal {
             Goal::Time(_) => RegionGoalKind::Time,
             Goal::Revision(_) => RegionGoalKind::Revision,
@@ -148,24 +156,36 @@ impl RegionRestore {
         let why = match timeline.plan(RegionGoal { kind, index, time_ms }) {
             Ok(mut plan) => {
                 archive.date_raw_keys(&mut plan).context(WAYS_OUT)?;
-                if accepts_older || !plan.is_older() {
+                let source = RestoredRegions {
+                    history: keys.history().to_owned(),
+                    timestamp: plan.restore_point.timestamp,
+                    sealed_max: plan.restore_point.sealed_max,
+                    transactions_ms: plan.transactions_ms(),
+                    raw_ms: plan.raw_ms(),
+                };
+                let is_older = plan.is_older();
+                let found = Self { archive, restore_point: plan.restore_point, source };
+                if accepts_older || !is_older {
                     if !plan.is_recorded && goal != Goal::Latest {
                         warn_of_lead(keys, &timeline);
                     }
-                    return Ok(Some(Self { archive, plan }));
+                    return Ok(Some(found));
                 }
-                format!(
-                    ": the transactional keys would be those of {}, and the raw keys those of {}. \
-                     Take these with --accept-older, restore",
-                    shown_time(plan.transactions_ms()),
-                    shown_time(plan.raw_ms())
-                )
+                format!("{}, restore", found.offer())
             }
             Err(RegionMiss::NothingBefore) => {
-                ", or before. If the cluster stopped just after a restore, the archive that it \
-                 was restored from has all regions, but no later write: find it with `quorate \
-                 backup list`, and give it as --history. Otherwise restore"
-                    .to_owned()
+                let note = restore_note(target, keys)?;
+                match (Self::inherited(target, note.as_ref())?, note) {
+                    (Some(found), _) if accepts_older => return Ok(Some(found)),
+                    (Some(found), _) => format!("{}, restore", found.offer()),
+                    (None, Some(note)) => format!(
+                        ", or before. Its cluster began with the regions of the backup {:?}: \
+                         `quorate ctl region backup restore` loads their file after a restore \
+                         without regions. So restore",
+                        note.history
+                    ),
+                    (None, None) => ", or before. Restore".to_owned(),
+                }
             }
             Err(RegionMiss::TimeRepeats) => {
                 ", since the clock showed that time twice. Use --to-revision, restore".to_owned()
@@ -179,13 +199,38 @@ impl RegionRestore {
         )
     }
 
+    /// The regions with which a restored cluster began, if `target` still has them. They are the
+    /// newest known ones of a cluster that was lost before it had archived its own.
+    fn inherited(
+        target: &Arc<dyn Target>,
+        note: Option<&RestoreNote>,
+    ) -> anyhow::Result<Option<Self>> {
+        let Some(source) = note.and_then(|it| it.regions.clone()) else { return Ok(None) };
+        let archive = RegionArchive::new(Arc::clone(target), &source.history, None);
+        let catalog = archive.catalog().context(WAYS_OUT)?;
+        Ok(catalog.restore_point(source.timestamp).map(|mut restore_point| {
+            restore_point.sealed_max = source.sealed_max;
+            Self { archive, restore_point, source }
+        }))
+    }
+
+    /// The part of a message that offers these regions, although they are older.
+    fn offer(&self) -> String {
+        format!(
+            ": the transactional keys would be those of {}, and the raw keys those of {}. \
+             Take these with --accept-older",
+            shown_time(self.source.transactions_ms),
+            shown_time(self.source.raw_ms)
+        )
+    }
+
     /// Leaves the regions in a new member's directory, for its first start.
     pub(in crate::offline) fn write(
         &self,
         identities: Option<&BackupIdentities>,
         data_dir: &Path,
     ) -> anyhow::Result<()> {
-        let restore_point = &self.plan.restore_point;
+        let restore_point = &self.restore_point;
         let path = data_dir.join(PENDING_REGIONS);
         let total = Some(restore_point.increments());
         let progress =
@@ -204,11 +249,17 @@ impl RegionRestore {
             "The regions are those of {}, timestamp {}. Start all members with --tikv. \
              Member {loader} then loads them, and `quorate ctl doctor` reports restore-unfinished \
              until they are verified.\nTheir raw keys have every write up to {}.",
-            shown_time(self.plan.transactions_ms()),
-            self.plan.restore_point.timestamp,
-            shown_time(self.plan.raw_ms())
+            shown_time(self.source.transactions_ms),
+            self.source.timestamp,
+            shown_time(self.source.raw_ms)
         )
     }
+}
+
+/// The restore that made the cluster of a history.
+fn restore_note(target: &Arc<dyn Target>, keys: &Catalog) -> anyhow::Result<Option<RestoreNote>> {
+    let record = HistoryRecord::read(&**target, keys.history());
+    Ok(record.context("read the archive's record")?.and_then(|it| it.restored))
 }
 
 /// Warns if regions without checkpoints end so much later than the keys that a time may mean

@@ -167,6 +167,7 @@ pub(in crate::offline) fn restore(
     let parent = timeline_of(&*target, history).context("read the timeline's record")?;
     let timeline = surroundings.timeline(parent.as_ref(), history);
     let regions = plan_regions(args, &restore, &target, catalog, goal)?;
+    let descent = descent.with_regions(regions.as_ref().map(|it| it.source.clone()));
     let mut load = |engine| {
         // A Byzantine-safe member does not archive.
         if !args.restore.is_for_bft() {

@@ -454,3 +454,74 @@ fn restore_into_an_archived_cluster_leaves_a_gap() {
     let ranges = manual.archive.catalog().unwrap().ranges();
     assert_eq!(ranges.iter().map(|range| *range.end()).collect::<Vec<_>>(), [before.timestamp]);
 }
+
+#[test]
+fn cluster_that_is_lost_before_it_has_archived_its_regions_keeps_its_keys_and_their_regions() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let flags = format!("--archive-to={}/archive --archive-interval=200ms", text(home));
+    let histories = || {
+        let folders = fs::read_dir(home.join("archive/histories")).unwrap();
+        folders.map(|it| it.unwrap().path()).collect::<Vec<_>>()
+    };
+    let await_archived = |cluster: &Cluster, history: &Path| {
+        let time_ms = physical_ms(cluster.client().now());
+        let name = history.file_name().unwrap().display();
+        let restore = format!("backup restore archive --history {name} --dry-run --data-dir none");
+        let line = format!("{restore} --to-time {}", shown(time_ms));
+        wait_until("the moment is archived", || run(home, &line).is_ok());
+        shown(time_ms)
+    };
+    let first = Cluster::start(1, &flags);
+    wait_until("the regions are restorable", || archived_until(home, "regions").is_some());
+    let mut known = histories();
+    first.ctl_at_last("raw put raw restored");
+    first.client().put("txn", "restored");
+    // Raw keys are known only as a round has read them, so a whole round must follow the writes.
+    for _ in 0..2 {
+        await_archived(&first, &known[0]);
+    }
+    let time = await_archived(&first, &known[0]);
+    wait_until("the moment has passed", || shown(physical_ms(first.client().now())) != time);
+    first.ctl_at_last("raw put raw later");
+    first.client().put("txn", "later");
+    await_archived(&first, &known[0]);
+    drop(first);
+
+    let mut source =
+        format!("--history {} --to-time {time}", known[0].file_name().unwrap().display());
+    // The second cluster's archive expects regions, and the third one's does not even that.
+    for (round, expects_regions) in [true, false].into_iter().enumerate() {
+        let restore = |member: &str| {
+            run(home, &format!("backup restore archive {source} {member}")).unwrap();
+        };
+        let cluster = Cluster::start_on(1, &format!("{flags} --archive-regions=false"), restore);
+        let reply = cluster.ctl_at_last(&format!("put etcd {round} -w fields"));
+        let revision = reply.lines().find_map(|it| it.strip_prefix("\"Revision\" : ")).unwrap();
+        let has_write = |it: &str| it.contains("restorable") && it.ends_with(revision);
+        wait_until("the write is archived", || {
+            run(home, "archive list archive").unwrap().lines().any(has_write)
+        });
+        drop(cluster);
+        let history = histories().into_iter().find(|it| !known.contains(it)).unwrap();
+        let name = history.file_name().unwrap().to_str().unwrap().to_owned();
+        known.push(history);
+        source = format!("--history {name} --to-latest");
+        if expects_regions {
+            let target = Arc::new(Directory::new(home.join("archive")));
+            RegionArchive::new(target, &name, None).expect_regions().unwrap();
+        }
+        fs::write(home.join("a.yaml"), "name: a\ndata-dir: new\ntikv: true\n").unwrap();
+        let refused = run(home, &format!("backup restore archive {source} --config-file a.yaml"));
+        assert!(refused.unwrap_err().contains("Take these with --accept-older"));
+        source += " --accept-older";
+    }
+    let restore = |member: &str| {
+        drop(run(home, &format!("backup restore archive {source} {member}")).unwrap())
+    };
+    let last = Cluster::start_on(1, "", restore);
+    assert_eq!(last.ctl_at_last("get etcd"), "etcd\n1\n");
+    assert_eq!(last.ctl_at_last("raw get raw"), "raw\nrestored\n");
+    let client = last.client();
+    assert_eq!(client.get("txn", client.now()).unwrap().as_deref(), Some("restored"));
+}
