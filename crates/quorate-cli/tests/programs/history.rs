@@ -84,6 +84,41 @@ fn printed_commands_lead_from_a_compacted_deletion_to_its_undo() {
     assert_eq!(revisions(&changes), "765432", "{notes}");
     follow(&follow(&notes).1);
     assert_eq!(run("get /p/ --prefix").1, "/p/b/1\nlonger\n", "{notes}");
+
+    let counts = notes.lines().filter_map(|it| it.split_once("It covers ")?.1.get(..10));
+    assert_eq!(counts.collect::<Vec<_>>(), ["2 of the 2", "1 of the 2"], "{notes}");
+    follow(&call(notes.lines().find(|it| it.contains(" undo --")).unwrap()).1);
+    assert_eq!(run("get /p/ --prefix").1, "/p/a/1\n3\n/p/b/1\nlonger\n", "{notes}");
+}
+
+#[test]
+fn history_offers_an_uninstall_from_the_mark_of_its_release() {
+    const RECORD: &str = "/registry/secrets/shop/sh.helm.release.v1.db.v1";
+    let home = tempfile::tempdir().unwrap();
+    let (_members, endpoint) = cluster(home.path(), &["a"], |_| String::new());
+    let run = |line: &str| {
+        called(quorate().args(["ctl", "--endpoints", &endpoint]).args(line.split(' ')))
+    };
+    ctl_at_last(&endpoint, &["get", RECORD]);
+    for line in [
+        "put /registry/statefulsets/shop/db x".to_owned(),
+        format!(r#"put {RECORD} {{"status":"deployed"}}"#),
+        format!(r#"put {RECORD} {{"status":"uninstalling"}}"#),
+        "del /registry/statefulsets/shop/db".to_owned(),
+        format!("del {RECORD}"),
+    ] {
+        assert_eq!(run(&line).0, Some(0), "{line}");
+    }
+    let notes = run("history /registry/statefulsets/shop/db").2;
+    assert!(notes.contains(" history --prefix /registry/\n"), "{notes}");
+    for (flags, covered, is_cut) in [("", "2 of the 2", false), (" --limit 1", "1 of the 1", true)]
+    {
+        let notes = run(&format!("history /registry/ --prefix{flags}")).2;
+        assert!(notes.contains("Helm release db") && notes.contains(covered), "{notes}");
+        assert!(notes.contains(" undo --kubeconfig --to 3 --only-deleted "), "{notes}");
+        assert_eq!(notes.contains("may have begun earlier"), is_cut, "{notes}");
+        assert!(!notes.contains(" history --prefix"), "{notes}");
+    }
 }
 
 #[test]

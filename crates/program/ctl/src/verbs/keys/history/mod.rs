@@ -1,10 +1,16 @@
 //! `history`: the changes of a key or a prefix, with who made each, when, and from where.
 //!
 //! A [`window`] collects the latest changes, and [`page`] prints them. Notes on standard error then
-//! give the next command: the one that reads on in the archive, and the undo of a [`deletion`].
+//! give the next command: the one that reads on in the archive, and the undos that an [`offer`]
+//! chooses for the keys whose [`deletion`] stands.
 
 mod deletion;
+mod helm;
+mod notes;
+mod offer;
 mod page;
+#[cfg(test)]
+mod tests;
 mod window;
 
 use std::ffi::OsString;
@@ -17,11 +23,11 @@ use quorate_etcd_proto::inspect::{HistoryRequest, RevisionAtRequest};
 
 pub(super) use self::page::shown_author;
 use self::{
-    deletion::{Deletion, NAMESPACES, REGISTRY},
+    deletion::NAMESPACES,
     window::{Query, Window},
 };
 use super::{
-    command::{self, flag, operand},
+    command::{self, operand},
     kv::is_serializable,
     moment::{Dating, HistoryReach, PointInTime},
 };
@@ -29,7 +35,6 @@ use crate::{
     args::{bytes, prefix_range},
     backup_source::{SourceArgs, timeline_of},
     client::session::{CallError, Session},
-    print::shown_text,
     signals::StopSignals,
 };
 
@@ -80,9 +85,9 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
         own = timeline_of(session, &channel).await;
     }
     let query = args.query(session).await?;
-    let namespaces = args.windows_of_namespaces(&query);
-    let (mut window, namespaces) =
-        args.read(session, own.clone(), Window::new(query.clone()), namespaces).await?;
+    let marks = args.windows_of_marks(&query);
+    let (mut window, marks) =
+        args.read(session, own.clone(), Window::new(query.clone()), marks).await?;
     page::show(session, &window, true, args.values)?;
 
     let compacted = window.compact_revision;
@@ -94,9 +99,9 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
         let note = "no change of exactly this key; --prefix includes the keys below it";
         notes.insert(0, note.to_owned());
     }
-    let deletion = deletion::latest(window.changes(), namespaces.iter().flat_map(Window::changes));
-    let deletion = deletion.filter(|it| it.revision > compacted);
-    notes.extend(deletion.iter().flat_map(|it| args.notes_of_undo(session, it)));
+    let marks = marks.iter().flat_map(Window::changes);
+    let deletions = deletion::still_deleted(window.changes(), marks);
+    notes.extend(notes::of_undos(session, args, &window, &deletions));
 
     while let Some(next) = window.next() {
         drop(window);
@@ -146,8 +151,9 @@ impl HistoryArgs {
         Ok(Query { request, after_ms })
     }
 
-    /// Windows for all versions of Kubernetes' namespaces, wherever `asked` may be about its keys.
-    fn windows_of_namespaces(&self, asked: &Query) -> Vec<Window> {
+    /// Windows for all versions of Kubernetes' namespaces, wherever `asked` may be about its keys,
+    /// and for those of Helm's records in the range.
+    fn windows_of_marks(&self, asked: &Query) -> Vec<Window> {
         let serializable = asked.request.serializable;
         let window = |root: String| {
             let (key, range_end) = prefix_range((root + NAMESPACES).as_bytes());
@@ -161,7 +167,9 @@ impl HistoryArgs {
             Window::new(Query { request, after_ms: None })
         };
         let roots = deletion::possible_roots(self.name.as_encoded_bytes(), self.prefix);
-        roots.into_iter().map(window).collect()
+        let is_record = |key: &[u8]| helm::release_of(key).is_some();
+        let records = (!roots.is_empty()).then(|| Window::of_some_keys(asked, is_record));
+        roots.into_iter().map(window).chain(records).collect()
     }
 
     /// Fills the windows from the cluster, or by one replay of the backup.
@@ -170,26 +178,27 @@ impl HistoryArgs {
         session: &Session,
         own: Option<Timeline>,
         asked: Window,
-        namespaces: Vec<Window>,
+        marks: Vec<Window>,
     ) -> Result<(Window, Vec<Window>), CliError> {
-        let replay = self.source.replay(own, self.since, (asked, namespaces), |windows, state| {
+        let replay = self.source.replay(own, self.since, (asked, marks), |windows, state| {
             windows.0.read_backup(state)?;
             windows.1.iter_mut().try_for_each(|it| it.read_backup(state))
         });
-        let ((mut asked, namespaces), backup) = replay.await?;
+        let ((mut asked, marks), backup) = replay.await?;
         if let Some(backup) = backup {
             for warning in &backup.keys.warnings {
                 output::complain(format_args!("Warning: {warning}"));
             }
-            return Ok((asked, namespaces));
+            return Ok((asked, marks));
         }
         let channel = session.connect().await?;
         asked.read_cluster(&channel).await?;
         // They serve only a note, and the user may lack the permission to read them.
         let mut read = Vec::new();
         if asked.changes().any(|it| it.is_deletion) {
-            for mut window in namespaces {
-                if window.read_cluster(&channel).await.is_ok() {
+            for mut window in marks {
+                if window.narrow_to_deletions(&asked) && window.read_cluster(&channel).await.is_ok()
+                {
                     read.push(window);
                 }
             }
@@ -214,46 +223,5 @@ impl HistoryArgs {
         let key = operand(self.name.as_encoded_bytes());
         let reach = HistoryReach::ask(session, Some(compacted)).await;
         reach.advice(|from| format!("{program} {} {from} {key}", words.join(" ")))
-    }
-
-    /// For Kubernetes' keys, the undo through kube-apiserver comes first.
-    fn notes_of_undo(&self, session: &Session, deletion: &Deletion<'_>) -> Vec<String> {
-        let Deletion { revision, root, namespace, is_start_hidden } = *deletion;
-        let name = self.name.as_encoded_bytes();
-        let mut words = command::source_flags(&self.source);
-        let to = if is_start_hidden { "TIME".to_owned() } else { (revision - 1).to_string() };
-        words.push(format!("--to {to} --only-deleted"));
-        let own_root = root.filter(|it| namespace.is_some() && *it != REGISTRY);
-        words.extend(own_root.map(|it| flag("prefix", it)));
-        words.push(match namespace {
-            Some(namespace) => flag("kubernetes-namespace", namespace),
-            None if !self.prefix => operand(name),
-            None if name.is_empty() => "--all-keys".to_owned(),
-            None => flag("prefix", name),
-        });
-        let what = match namespace {
-            Some(namespace) if is_start_hidden => format!(
-                "the encrypted namespace {}, choose a TIME from before it was deleted, and",
-                shown_text(namespace.as_bytes())
-            ),
-            Some(namespace) => format!(
-                "the namespace {}, whose deletion began at revision {revision},",
-                shown_text(namespace.as_bytes())
-            ),
-            None => format!("what revision {revision} deleted,"),
-        };
-        let undo = |how| format!("{} undo {how}{}", command::program(session), words.join(" "));
-        if root.is_none() {
-            return vec![format!("to bring back {what} preview the undo with\n  {}", undo(""))];
-        }
-        let safe = undo("--kubeconfig ");
-        vec![
-            format!("to bring back {what} preview the undo through kube-apiserver with\n  {safe}"),
-            format!(
-                "only for what kube-apiserver cannot write, such as encrypted objects, this undo \
-                 writes behind it\n  {}",
-                undo("")
-            ),
-        ]
     }
 }

@@ -34,6 +34,8 @@ pub(super) struct Query {
 #[derive(Debug)]
 pub(super) struct Window {
     query: Query,
+    /// If it is set, the keys that it rejects are left out.
+    filter: Option<fn(&[u8]) -> bool>,
     changes: BTreeMap<Position, KeyChange>,
     bytes: usize,
     bytes_max: usize,
@@ -52,6 +54,7 @@ impl Window {
     pub(super) fn new(query: Query) -> Self {
         Self {
             query,
+            filter: None,
             changes: BTreeMap::new(),
             bytes: 0,
             bytes_max: HISTORY_WINDOW_BYTES_MAX,
@@ -61,6 +64,25 @@ impl Window {
             header: None,
             compact_revision: 0,
         }
+    }
+
+    /// A window for all versions, with values, of the keys in `asked` that `filter` accepts.
+    pub(super) fn of_some_keys(asked: &Query, filter: fn(&[u8]) -> bool) -> Self {
+        let asked = asked.request.clone();
+        let request = HistoryRequest { limit: 0, min_revision: 0, with_values: true, ..asked };
+        Self { filter: Some(filter), ..Self::new(Query { request, after_ms: None }) }
+    }
+
+    /// Narrows a window [of some keys](Self::of_some_keys) to those that `listed` shows deleted, so
+    /// that a member need not send the values of the whole range. Returns false if there are none.
+    pub(super) fn narrow_to_deletions(&mut self, listed: &Self) -> bool {
+        let Some(filter) = self.filter else { return true };
+        let keys =
+            || listed.changes().filter(|it| it.is_deletion && filter(&it.key)).map(|it| &it.key);
+        let Some((first, last)) = keys().min().zip(keys().max()) else { return false };
+        self.query.request.key = first.clone();
+        self.query.request.range_end = [last.as_ref(), b"\0"].concat().into();
+        true
     }
 
     /// The changes, the latest first.
@@ -142,6 +164,9 @@ impl Window {
     }
 
     fn add(&mut self, mut change: KeyChange) {
+        if self.filter.is_some_and(|accepts| !accepts(&change.key)) {
+            return;
+        }
         // A slice would keep its whole page in memory.
         change.key = Bytes::copy_from_slice(&change.key);
         change.value = Bytes::copy_from_slice(&change.value);
@@ -222,6 +247,22 @@ mod tests {
         assert_eq!(window.first_left_out(), None);
         window.add(change("b", 6));
         assert_eq!(window.first_left_out(), Some(HistoryCursor { key: "a".into(), revision: 5 }));
+    }
+
+    #[test]
+    fn window_of_some_keys_asks_only_for_their_deletions() {
+        let mut some = Window::of_some_keys(&Query::default(), |key| key != b"d");
+        let mut listed = Window::new(Query::default());
+        listed.add(change("a", 1));
+        assert!(!some.narrow_to_deletions(&listed));
+        for key in ["b", "c", "d"] {
+            listed.add(KeyChange { is_deletion: true, ..change(key, 2) });
+            some.add(change(key, 1));
+        }
+        assert!(some.narrow_to_deletions(&listed));
+        let HistoryRequest { key, range_end, .. } = some.request(None);
+        assert_eq!([key, range_end], ["b", "c\0"]);
+        assert_eq!(some.changes().count(), 2);
     }
 
     #[test]
