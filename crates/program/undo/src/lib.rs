@@ -4,6 +4,7 @@
 //! - [`rules`] decides what becomes of one key;
 //! - [`refusals`] keeps a Kubernetes object from being written where it would do harm;
 //! - [`tally`] counts those decisions, and words the warnings;
+//! - [`schedule`] orders the writes through kube-apiserver;
 //! - [`quota`] checks that the writes fit;
 //! - [`kubernetes`] reads the values and the keys that kube-apiserver stores.
 
@@ -11,6 +12,7 @@ pub mod kubernetes;
 pub mod quota;
 pub mod refusals;
 pub mod rules;
+pub mod schedule;
 pub mod tally;
 #[cfg(test)]
 mod tests;

@@ -223,8 +223,9 @@ impl Tally {
             (
                 self.unreadable_objects,
                 "encrypted or damaged objects",
-                "Kubernetes deletes those again that were terminating then. If their key has left \
-                 its EncryptionConfiguration, kube-apiserver DOES NOT START until they are deleted",
+                "Kubernetes deletes those again that were terminating then, or whose owner is gone \
+                 or has a new UID. If their key has left its EncryptionConfiguration, \
+                 kube-apiserver DOES NOT START until they are deleted",
             ),
             (
                 self.rights,

@@ -2,17 +2,21 @@
 //!
 //! Only the metadata that belongs to the former object is removed, so no schema is needed.
 //! kube-apiserver validates the rest. Three rules remain: [skip](Manifest::skip) what a controller
-//! owns, bind claims to their volumes anew, and [order](Manifest::rank) the objects.
+//! derives, bind claims to their volumes anew, and [order](Manifest::stage) the objects.
 //!
 //! Source: `meta/v1/generated.proto` of kubernetes/apimachinery, `core/v1/generated.proto` of
 //! kubernetes/api.
 
-use serde_json::{Value, json};
+use prost::Message;
+use serde::Deserialize;
+use serde_json::Value;
 
 use super::{
-    Kind, Object, definition, has_rare_encoding, json_object,
-    protobuf::{field_at, has_flag, items_at, with_items},
+    Kind, Object, Owner, UNDO_MANAGER, definition, has_rare_encoding, json_object,
+    links::manager_as_json,
+    protobuf::{field_at, items_at, with_items},
 };
+use crate::schedule::Stage;
 
 const ENVELOPE_MAGIC: &[u8] = b"k8s\0";
 
@@ -24,8 +28,10 @@ const KIND: Path = (&[1, 2], "/kind");
 const NAME: Path = (&[2, 1, 1], "/metadata/name");
 const NAMESPACE: Path = (&[2, 1, 3], "/metadata/namespace");
 const RESOURCE_VERSION: Path = (&[2, 1, 6], "/metadata/resourceVersion");
+const LABELS: Path = (&[2, 1, 11], "/metadata/labels");
 const ANNOTATIONS: Path = (&[2, 1, 12], "/metadata/annotations");
 const OWNERS: Path = (&[2, 1, 13], "/metadata/ownerReferences");
+const MANAGERS: Path = (&[2, 1, 17], "/metadata/managedFields");
 const POD_PHASE: Path = (&[2, 3, 1], "/status/phase");
 const SECRET_TYPE: Path = (&[2, 3], "/type");
 const CLAIM_VOLUME: Path = (&[2, 2, 3], "/spec/volumeName");
@@ -42,7 +48,24 @@ const FORMER_LIFE: [Path; 7] = [
     (&[2, 1, 7], "/metadata/generation"),
     (&[2, 1, 8], "/metadata/creationTimestamp"),
     OWNERS,
-    (&[2, 1, 17], "/metadata/managedFields"),
+    MANAGERS,
+];
+
+/// Kubernetes' own groups that end with `.k8s.io`. A custom resource's group may end so too.
+const BUILT_IN_GROUPS: [&str; 13] = [
+    "certificates",
+    "coordination",
+    "discovery",
+    "events",
+    "flowcontrol.apiserver",
+    "internal.apiserver",
+    "networking",
+    "node",
+    "rbac.authorization",
+    "resource",
+    "scheduling",
+    "storage",
+    "storagemigration",
 ];
 
 /// With these, Kubernetes takes a claim for bound already, and declares it lost.
@@ -52,8 +75,8 @@ const BINDING_ANNOTATIONS: [&str; 2] =
 /// Why an object is left to Kubernetes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Skip {
-    /// Its controller creates it anew.
-    Controlled,
+    /// A controller derives it from other objects.
+    Derived,
     /// It is a `Lease`.
     Lock,
     /// It is a Job or a finished pod, whose work would be done again.
@@ -70,13 +93,14 @@ enum Body {
     Json(Value),
 }
 
-/// An object without its UID and its owners.
+/// An object without its UID, its owners and its field managers, which it knows apart.
 #[derive(Clone, Debug)]
 pub struct Manifest {
     body: Body,
     /// What was stored.
     former: Object,
-    is_controlled: bool,
+    owners: Vec<Owner>,
+    managers: Vec<Value>,
 }
 
 impl Manifest {
@@ -93,11 +117,15 @@ impl Manifest {
         }
         let body = match value.strip_prefix(ENVELOPE_MAGIC) {
             Some(envelope) => Body::Envelope(envelope.to_vec()),
-            None => Body::Json(json_object(value)?.ok_or("it is no object of Kubernetes")?),
+            None => Body::Json(json_object(value)?.ok_or("its encoding is not known")?),
         };
         let former = Object::of(value).filter(|it| it.kind != Kind::Unreadable);
         let former = former.ok_or("it is damaged")?;
-        let mut this = Self { is_controlled: body.is_controlled()?, body, former };
+        let owners =
+            body.list(OWNERS, |it| Owner::decode(it).ok(), |it| Owner::deserialize(it).ok());
+        let managers = body.list(MANAGERS, manager_as_json, |it| Some(it.clone()));
+        let (owners, managers) = owners.zip(managers).ok_or("it is damaged")?;
+        let mut this = Self { body, former, owners, managers };
         FORMER_LIFE.into_iter().try_for_each(|path| this.body.set(path, None))?;
         if this.former.kind == Kind::Claim {
             this.body.remove_annotations(&BINDING_ANNOTATIONS)?;
@@ -109,22 +137,66 @@ impl Manifest {
         Ok(this)
     }
 
-    /// Why it is not written. A claim returns even if a controller owns it, since that controller
-    /// would make an empty one.
+    /// Why it is not written. Most objects return even if a controller owns them, since that
+    /// controller would make an empty claim, or another password.
     pub fn skip(&self) -> Option<Skip> {
         let is_finished = ["Succeeded", "Failed"].contains(&self.body.text(POD_PHASE).as_str());
         let is_token = self.body.text(SECRET_TYPE) == "kubernetes.io/service-account-token";
-        let version = self.api_version();
-        match (version.split_once('/').map_or("", |(group, _)| group), self.kind().as_str()) {
+        let is_controlled = self.owners.iter().any(Owner::is_controller);
+        let is_part_of_pod = self.former.kind == Kind::Other
+            && !self.owners.is_empty()
+            && self.owners.iter().all(Owner::is_pod);
+        let has_derived_addresses = self.has_manager("kube-controller-manager")
+            || self.body.label("endpoints.kubernetes.io/managed-by") == "endpoint-controller";
+        match (self.group().as_str(), self.kind().as_str()) {
             ("coordination.k8s.io", "Lease") => Some(Skip::Lock),
-            // kube-apiserver itself makes one for each address of a Service.
-            ("networking.k8s.io", "IPAddress") => Some(Skip::Controlled),
-            _ if self.is_controlled && self.former.kind != Kind::Claim => Some(Skip::Controlled),
+            // kube-apiserver itself records the addresses and ports of Services in these.
+            ("networking.k8s.io", "IPAddress") | ("", "RangeAllocation") => Some(Skip::Derived),
+            ("", "Endpoints") if has_derived_addresses => Some(Skip::Derived),
+            ("", "Pod")
+            | ("apps", "ReplicaSet" | "ControllerRevision")
+            | ("batch", "Job")
+            | ("discovery.k8s.io", "EndpointSlice")
+                if is_controlled =>
+            {
+                Some(Skip::Derived)
+            }
+            _ if is_part_of_pod || self.former.kind == Kind::Slice => Some(Skip::Derived),
             ("batch", "Job") => Some(Skip::RunsOnce),
             ("", "Pod") if is_finished => Some(Skip::RunsOnce),
             ("", "Secret") if is_token => Some(Skip::Token),
             _ => self.former.is_terminating.then_some(Skip::Terminating),
         }
+    }
+
+    /// Whether its deletion has begun. Helm marks its record of a release before it deletes the
+    /// release's objects, and upgrades no release that has this mark.
+    pub fn is_being_deleted(&self) -> bool {
+        self.former.is_terminating
+            || (self.body.label("owner") == "helm" && self.body.label("status") == "uninstalling")
+    }
+
+    /// Whether it is Helm's record of a release that was uninstalled with `--keep-history`.
+    pub fn is_uninstalled_release(&self) -> bool {
+        self.body.label("owner") == "helm" && self.body.label("status").starts_with("uninstall")
+    }
+
+    /// Whether an undo has created it in the place of `former`, and has not linked it yet.
+    pub fn is_unfinished_copy_of(&self, former: &Self) -> bool {
+        self.uid() != former.uid() && self.has_manager(UNDO_MANAGER)
+    }
+
+    /// Whether the controller of `former` has made this object in its place, and loses nothing by
+    /// that. A claim would be empty, and a Secret may have another password.
+    pub fn is_remake_of(&self, former: &Self) -> bool {
+        let [own, other] = [self, former].map(|it| {
+            let controller = it.owners.iter().find(|it| it.is_controller());
+            controller.map(|it| (&it.kind, &it.name))
+        });
+        self.former.kind == Kind::Other
+            && self.uid() != former.uid()
+            && own.is_some()
+            && own == other
     }
 
     /// The prefix of the deleted keys that return along with this object, whose key is `key`: a
@@ -152,23 +224,60 @@ impl Manifest {
         below_root(depth, ["persistentvolumeclaims", &namespace])
     }
 
-    /// Objects are written by ascending rank, so that each finds what it refers to, and pods start
-    /// under their policies. Policies follow the claims, because they might refuse an older claim.
-    /// A custom resource may be a policy or a workload, so it stands between the two.
-    pub fn rank(&self) -> u32 {
-        let version = self.api_version();
-        let group = version.split_once('/').map_or("", |(group, _)| group);
-        match (self.former.kind, group, self.kind().as_str()) {
-            (Kind::Namespace | Kind::Definition, ..) => 0,
-            (Kind::Volume, ..) => 1,
-            (Kind::Claim | Kind::Passive, ..) => 2,
-            (_, "", "LimitRange" | "ResourceQuota") | (_, "networking.k8s.io", "NetworkPolicy") => {
-                3
+    /// When it is written, so that it finds what it refers to, and pods start under their policies.
+    pub fn stage(&self) -> Stage {
+        let group = self.group();
+        let is_built_in = !group.contains('.')
+            || group.strip_suffix(".k8s.io").is_some_and(|it| BUILT_IN_GROUPS.contains(&it));
+        match (group.as_str(), self.kind().as_str()) {
+            ("", "Namespace") | ("apiextensions.k8s.io", _) => Stage::Foundation,
+            ("", "PersistentVolume") | ("storage.k8s.io", _) => Stage::Volumes,
+            ("", "LimitRange" | "ResourceQuota")
+            | ("networking.k8s.io", "NetworkPolicy")
+            | ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => {
+                Stage::Policies
             }
-            (_, "apps" | "batch", _) | (_, "", "ReplicationController") => 5,
-            (Kind::Pod, ..) => 6,
-            (Kind::Lease | Kind::Slice | Kind::Other | Kind::Unreadable, ..) => 4,
+            ("apps", "ControllerRevision") => Stage::Configuration,
+            ("apps" | "batch", _) | ("", "ReplicationController") => Stage::Workloads,
+            ("", "Pod") => Stage::Pods,
+            ("admissionregistration.k8s.io" | "apiregistration.k8s.io", _) => Stage::Admission,
+            _ if is_built_in => Stage::Configuration,
+            _ => Stage::CustomResources,
         }
+    }
+
+    /// The UID that it had.
+    pub fn uid(&self) -> &str {
+        &self.former.uid
+    }
+
+    /// Whether it had a `deletionTimestamp`.
+    pub fn is_terminating(&self) -> bool {
+        self.former.is_terminating
+    }
+
+    /// The owners that it had.
+    pub fn owners(&self) -> &[Owner] {
+        &self.owners
+    }
+
+    pub(super) fn managers(&self) -> &[Value] {
+        &self.managers
+    }
+
+    /// Whether it had any field manager.
+    pub fn has_managers(&self) -> bool {
+        !self.managers.is_empty()
+    }
+
+    /// Whether it had a field manager of this name.
+    pub fn has_manager(&self, name: &str) -> bool {
+        self.managers.iter().any(|it| it.get("manager").is_some_and(|it| it == name))
+    }
+
+    /// Its API group; empty for the core.
+    pub fn group(&self) -> String {
+        self.api_version().split_once('/').map_or("", |(group, _)| group).to_owned()
     }
 
     /// Its kind, as far as an undo tells kinds apart.
@@ -232,22 +341,24 @@ impl Manifest {
         self.body.set(RESOURCE_VERSION, Some(version))
     }
 
-    /// Gives it the owners of the value that it replaces, if that has the same encoding.
+    /// Sends it with these owners.
     ///
     /// # Errors
-    /// A value is damaged.
-    pub fn take_owners_of(&mut self, present: &[u8]) -> Result<(), String> {
-        match (&mut self.body, present.strip_prefix(ENVELOPE_MAGIC)) {
-            (Body::Envelope(bytes), Some(present)) => {
-                *bytes = with_items(bytes, OWNERS.0, &items_at(present, OWNERS.0)?)?;
+    /// The value is damaged.
+    pub fn set_owners(&mut self, owners: &[Owner]) -> Result<(), String> {
+        match &mut self.body {
+            Body::Envelope(bytes) => {
+                let encoded: Vec<_> = owners.iter().map(Message::encode_to_vec).collect();
+                let items: Vec<_> = encoded.iter().map(Vec::as_slice).collect();
+                *bytes = with_items(bytes, OWNERS.0, &items)?;
             }
-            (Body::Json(object), None) => {
-                let owners = json_object(present)?.and_then(|it| it.pointer(OWNERS.1).cloned());
-                if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
-                    metadata.extend(owners.map(|it| ("ownerReferences".to_owned(), it)));
+            Body::Json(object) => {
+                if let Some(Value::Object(metadata)) = object.get_mut("metadata")
+                    && !owners.is_empty()
+                {
+                    metadata.insert("ownerReferences".to_owned(), serde_json::json!(owners));
                 }
             }
-            (Body::Envelope(_), None) | (Body::Json(_), Some(_)) => {}
         }
         Ok(())
     }
@@ -297,19 +408,35 @@ impl Body {
         Ok(())
     }
 
-    fn is_controlled(&self) -> Result<bool, String> {
+    /// The items of a list; `None` if one is damaged.
+    fn list<T>(
+        &self,
+        (numbers, pointer): Path,
+        of_protobuf: fn(&[u8]) -> Option<T>,
+        of_json: fn(&Value) -> Option<T>,
+    ) -> Option<Vec<T>> {
         match self {
-            Self::Envelope(bytes) => items_at(bytes, OWNERS.0)?
-                .into_iter()
-                .try_fold(false, |found, owner| Ok(found || has_flag(owner, 6)?)),
+            Self::Envelope(bytes) => {
+                items_at(bytes, numbers).ok()?.into_iter().map(of_protobuf).collect()
+            }
             Self::Json(object) => {
-                let owners = object.pointer(OWNERS.1).and_then(Value::as_array);
-                Ok(owners
-                    .into_iter()
-                    .flatten()
-                    .any(|it| it.get("controller") == Some(&json!(true))))
+                let items = object.pointer(pointer).and_then(Value::as_array);
+                items.into_iter().flatten().map(of_json).collect()
             }
         }
+    }
+
+    /// Empty if it has no such label.
+    fn label(&self, name: &str) -> String {
+        let found = match self {
+            Self::Envelope(bytes) => {
+                let mut entries = items_at(bytes, LABELS.0).unwrap_or_default().into_iter();
+                let entry = entries.find(|it| field_at(it, &[1]) == Ok(name.as_bytes()));
+                entry.and_then(|it| str::from_utf8(field_at(it, &[2]).ok()?).ok())
+            }
+            Self::Json(object) => object.pointer(LABELS.1).and_then(|it| it.get(name)?.as_str()),
+        };
+        found.unwrap_or_default().to_owned()
     }
 
     fn remove_annotations(&mut self, names: &[&str]) -> Result<(), String> {
@@ -329,7 +456,7 @@ impl Body {
         Ok(())
     }
 
-    /// kube-apiserver stores two kinds in a version that it no longer serves.
+    /// kube-apiserver has always stored two kinds in a version that it no longer serves.
     fn convert_unserved_version(&mut self) {
         let version = self.text(API_VERSION);
         let Self::Json(Value::Object(object)) = self else { return };

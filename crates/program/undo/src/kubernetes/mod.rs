@@ -7,6 +7,8 @@
 //! kubernetes/apimachinery.
 
 mod definition;
+mod erasure;
+mod links;
 mod manifest;
 mod namespace;
 mod object;
@@ -22,6 +24,8 @@ use serde_json::Value;
 
 pub use self::{
     definition::Definition,
+    erasure::endangered_claim,
+    links::{NewUids, Owner, Relink, UNDO_MANAGER},
     manifest::{Manifest, Skip},
     namespace::Namespace,
     object::{Kind, Object, is_terminating},

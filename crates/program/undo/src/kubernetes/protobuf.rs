@@ -98,12 +98,6 @@ pub(super) fn items_at<'a>(message: &'a [u8], path: &[u64]) -> Result<Vec<&'a [u
     Ok(items.collect())
 }
 
-/// Whether the message's field `wanted` is a flag that is set.
-pub(super) fn has_flag(message: &[u8], wanted: u64) -> Result<bool, String> {
-    let is_set = |field: &Field<'_>| matches!(*field, (it, Wire::Number(1..)) if it == wanted);
-    Ok(fields(message)?.iter().any(is_set))
-}
-
 /// The message with `items` in place of the field at a path of numbers. All else keeps its bytes.
 pub(super) fn with_items(message: &[u8], path: &[u64], items: &[&[u8]]) -> Result<Vec<u8>, String> {
     let Some((wanted, inner)) = path.split_first() else { return Ok(message.to_vec()) };

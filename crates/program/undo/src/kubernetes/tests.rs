@@ -190,7 +190,7 @@ fn manifest_keeps_all_but_the_former_life() {
 }
 
 #[test]
-fn only_a_controllers_objects_are_skipped_and_never_a_claim() {
+fn only_derived_kinds_of_a_controller_are_skipped() {
     let skip = |kind: &str, is_controller: bool| {
         let owners = json!([{ "uid": "a" }, { "uid": "b", "controller": is_controller }]);
         let metadata = json!({ "ownerReferences": owners });
@@ -203,8 +203,11 @@ fn only_a_controllers_objects_are_skipped_and_never_a_claim() {
         assert_eq!(first, second);
         first
     };
-    assert_eq!(skip("Pod", true), Some(Skip::Controlled));
-    assert_eq!([skip("Pod", false), skip("PersistentVolumeClaim", true)], [None; 2]);
+    assert_eq!(skip("Pod", true), Some(Skip::Derived));
+    assert_eq!(
+        [skip("Pod", false), skip("PersistentVolumeClaim", true), skip("Secret", true)],
+        [None; 3]
+    );
 }
 
 #[test]
@@ -225,7 +228,7 @@ fn claim_and_volume_lose_their_binding_and_keep_each_others_names() {
     assert_eq!(bound(&volume), "");
     volume.bind_to("new").unwrap();
     assert_eq!(bound(&volume), "new");
-    assert!(volume.rank() < claim.rank() && volume.claim_volume().is_none());
+    assert!(volume.stage() < claim.stage() && volume.claim_volume().is_none());
 }
 
 #[test]
@@ -288,7 +291,7 @@ fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
         ("v1", "Secret", json!({}), None),
         ("v1", "Secret", marked, Some(Skip::Terminating)),
         ("coordination.k8s.io/v1", "Lease", json!({}), Some(Skip::Lock)),
-        ("networking.k8s.io/v1", "IPAddress", json!({}), Some(Skip::Controlled)),
+        ("networking.k8s.io/v1", "IPAddress", json!({}), Some(Skip::Derived)),
     ] {
         assert_eq!(manifest(version, kind, object).skip(), skip, "{version} {kind}");
     }
@@ -296,14 +299,26 @@ fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
 
 #[test]
 fn policies_are_written_after_claims_and_before_workloads() {
-    let stages: [&[(&str, &str)]; 5] = [
-        &[("v1", "PersistentVolumeClaim"), ("v1", "ConfigMap"), ("apps/v1", "ControllerRevision")],
-        &[("v1", "LimitRange"), ("v1", "ResourceQuota"), ("networking.k8s.io/v1", "NetworkPolicy")],
-        &[("example.com/v1", "Deployment"), ("v1", "Service")],
+    let stages: [&[(&str, &str)]; 6] = [
+        &[
+            ("v1", "PersistentVolumeClaim"),
+            ("v1", "Service"),
+            ("rbac.authorization.k8s.io/v1", "Role"),
+        ],
+        &[
+            ("v1", "ResourceQuota"),
+            ("networking.k8s.io/v1", "NetworkPolicy"),
+            ("rbac.authorization.k8s.io/v1", "RoleBinding"),
+        ],
+        &[("example.com/v1", "Deployment"), ("gateway.networking.k8s.io/v1", "Gateway")],
         &[("apps/v1", "Deployment"), ("batch/v1", "CronJob"), ("v1", "ReplicationController")],
         &[("v1", "Pod")],
+        &[
+            ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration"),
+            ("apiregistration.k8s.io/v1", "APIService"),
+        ],
     ];
-    let rank = |(version, kind): &(&str, &str)| manifest(version, kind, json!({})).rank();
+    let rank = |(version, kind): &(&str, &str)| manifest(version, kind, json!({})).stage();
     for pair in stages.windows(2) {
         assert!(pair[0].iter().map(rank).max() < pair[1].iter().map(rank).min(), "{pair:?}");
     }
@@ -349,7 +364,7 @@ fn replacement_names_its_place_its_version_and_the_present_owners() {
     };
     for (old, present) in owned("old").into_iter().zip(owned("new")) {
         let mut object = Manifest::of(&old).unwrap();
-        object.take_owners_of(&present).unwrap();
+        object.set_owners(Manifest::of(&present).unwrap().owners()).unwrap();
         object.move_to("shop").unwrap();
         object.expect_version("77").unwrap();
         assert_eq!([object.namespace(), object.name()], ["shop", "a"]);

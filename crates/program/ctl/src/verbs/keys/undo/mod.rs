@@ -43,7 +43,7 @@ use super::{
     moment::{HistoryReach, PointInTime},
 };
 use crate::{
-    args::coded,
+    args::{bad_arguments, coded},
     backup_file,
     backup_source::SourceArgs,
     client::{credentials::input_line, session::Session},
@@ -99,6 +99,12 @@ pub(crate) struct UndoArgs {
     /// Save the objects in this new directory for kubectl, in place of a plan
     #[arg(long, value_name = "DIR", conflicts_with_all = ["without_lease", "live_leases"])]
     manifests: Option<PathBuf>,
+    /// With --kubeconfig, write workloads and webhooks even if an object before them is refused
+    #[arg(long)]
+    despite_refusals: bool,
+    /// With --kubeconfig, write older versions even if a controller may erase a volume to match them
+    #[arg(long)]
+    allow_erasing_volumes: bool,
     /// Undo the changes of all keys
     #[arg(long)]
     all_keys: bool,
@@ -141,7 +147,12 @@ impl UndoArgs {
         let file = self.kubeconfig_file().map(|it| path("kubeconfig", it));
         let default = self.kubeconfig.is_some().then(|| "--kubeconfig".to_owned());
         let manifests = self.manifests.as_deref().map(|it| path("manifests", it));
-        file.or(default).into_iter().chain(manifests).collect()
+        let switches = [
+            ("--despite-refusals", self.despite_refusals),
+            ("--allow-erasing-volumes", self.allow_erasing_volumes),
+        ];
+        let switches = switches.into_iter().filter(|it| it.1).map(|it| it.0.to_owned());
+        file.or(default).into_iter().chain(manifests).chain(switches).collect()
     }
 }
 
@@ -149,6 +160,11 @@ impl UndoArgs {
 pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliError> {
     if matches!(session.format, Format::Table | Format::Protobuf) {
         return Err(coded(exit::FEATURE, "undo prints the formats simple, json and fields"));
+    }
+    if (args.despite_refusals || args.allow_erasing_volumes) && !args.uses_api_server() {
+        return Err(bad_arguments(
+            "--despite-refusals and --allow-erasing-volumes need --kubeconfig",
+        ));
     }
     // Files with plaintext are removed when the work is dropped.
     let mut stop = StopSignals::listen()?;

@@ -185,12 +185,22 @@ impl Past {
     pub(super) async fn rewind(&self, pair: &mut KeyValue) -> Result<Option<i64>, CliError> {
         let mut reached = None;
         while is_terminating(&pair.value) {
-            let revision = pair.mod_revision - 1;
-            let Lookup::Found(earlier) = self.get(&pair.key, revision).await? else { break };
+            let Some(earlier) = self.version_before(pair).await? else { break };
+            reached = Some(pair.mod_revision - 1);
             *pair = earlier;
-            reached = Some(revision);
         }
         Ok(reached)
+    }
+
+    /// The version that preceded `pair`, unless that is compacted.
+    pub(super) async fn version_before(
+        &self,
+        pair: &KeyValue,
+    ) -> Result<Option<KeyValue>, CliError> {
+        Ok(match self.get(&pair.key, pair.mod_revision - 1).await? {
+            Lookup::Found(earlier) => Some(earlier),
+            Lookup::Absent | Lookup::Compacted => None,
+        })
     }
 
     async fn get(&self, key: &Bytes, revision: i64) -> Result<Lookup, CliError> {

@@ -89,9 +89,17 @@ pub(super) struct Step {
     /// The size of that value.
     #[prost(uint64, tag = "9")]
     pub(super) shown_bytes: u64,
+    /// The object exists, and gets only the owners and the field managers that the value has.
+    #[prost(bool, tag = "10")]
+    pub(super) is_link_only: bool,
 }
 
 impl Step {
+    /// Whether the key was absent.
+    pub(super) fn creates(&self) -> bool {
+        self.mod_revision == 0
+    }
+
     /// This step, for a key that is now as given.
     pub(super) fn over(self, now: Option<&KeyValue>) -> Self {
         let shown_hash = now.map_or_else(Vec::new, |it| Sha256::digest(&it.value).to_vec());
@@ -133,7 +141,7 @@ impl Step {
 pub(super) struct Entry {
     pub(super) step: Step,
     pub(super) is_done: bool,
-    offset: u64,
+    pub(super) offset: u64,
 }
 
 impl Entry {
@@ -257,6 +265,12 @@ impl Plan {
         let offset = self.offset;
         let (state, body) = self.record().context("read the plan")?;
         Ok(Entry { step: Step::decode(body)?, is_done: state == DONE, offset })
+    }
+
+    /// The step that was read at `offset` before.
+    pub(super) fn at(&mut self, offset: u64) -> Result<Entry> {
+        self.offset = self.input.seek(SeekFrom::Start(offset))?;
+        self.next()
     }
 
     /// Records that a step needs no repetition, whatever becomes of its key.

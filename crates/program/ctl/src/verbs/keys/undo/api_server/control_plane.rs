@@ -43,8 +43,12 @@ impl ControlPlane {
         })
     }
 
-    /// Whether the innermost prefix above `key` that has a control plane is this one's.
-    pub(super) async fn has(&mut self, store: &Channel, key: &[u8]) -> Result<bool, CliError> {
+    /// The length of the innermost prefix above `key` that has a control plane, if that is this one.
+    pub(super) async fn prefix_of(
+        &mut self,
+        store: &Channel,
+        key: &[u8],
+    ) -> Result<Option<usize>, CliError> {
         let ends = key.iter().enumerate().rev().filter(|(_, byte)| **byte == b'/');
         // The last folder is a resource's or a namespace's.
         for folder in ends.skip(1).map(|(end, _)| key.split_at(end + 1).0.to_vec()) {
@@ -56,19 +60,23 @@ impl ControlPlane {
                 self.folders.insert(folder.clone(), is_own);
             }
             if let Some(Some(is_own)) = self.folders.get(&folder) {
-                return Ok(*is_own);
+                return Ok(is_own.then_some(folder.len()));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     async fn is_prefix(&self, store: &Channel, folder: &[u8]) -> Result<Option<bool>, CliError> {
         let Some(found) = read(store, [folder, b"namespaces/kube-system"].concat()).await? else {
             return Ok(None);
         };
-        let is_encrypted = found.value.starts_with(b"k8s:enc:");
-        let namespace = Object::of(&found.value).filter(|it| it.is_namespace() || is_encrypted);
+        // Of an encrypted value, or one in an unknown encoding, only the revision is known.
         let is_same_revision = found.mod_revision.to_string() == self.revision;
-        Ok(namespace.map(|it| is_same_revision && (is_encrypted || it.uid == self.uid)))
+        Ok(match Object::of(&found.value).filter(|it| !it.uid.is_empty()) {
+            Some(object) => {
+                object.is_namespace().then(|| is_same_revision && object.uid == self.uid)
+            }
+            None => Some(is_same_revision),
+        })
     }
 }

@@ -9,15 +9,16 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode, client::conn::http1, header};
+use hyper::{Method, Request, StatusCode, client::conn::http1, header, http::response::Parts};
 use hyper_util::rt::TokioIo;
-use quorate_undo::kubernetes::Manifest;
+use quorate_undo::kubernetes::{Manifest, UNDO_MANAGER};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::UnixStream;
@@ -26,11 +27,21 @@ use tokio::net::UnixStream;
 const CALL_WAIT_MAX: Duration = Duration::from_mins(3);
 /// An object has at most 3 MiB, and grows in JSON.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// How often a call is repeated whose answer has `Retry-After` or the status 429, as in client-go.
+const BUSY_RETRIES_MAX: u32 = 10;
+/// How often a call is repeated after another status from 500 on.
+const FAILURE_RETRIES_MAX: u32 = 4;
+/// The pause without `Retry-After`, which doubles with each attempt.
+const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// A running `kubectl proxy`.
 pub(super) struct Proxy {
     process: Child,
     socket: PathBuf,
+    /// A write has failed in all its attempts, and none has succeeded since. A webhook that is down
+    /// fails every object, so the pauses would add up to hours.
+    is_failing: AtomicBool,
     _home: TempDir,
 }
 
@@ -38,12 +49,29 @@ pub(super) struct Proxy {
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     pub(super) body: Value,
+    /// The texts of its `Warning` headers.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Reply {
     /// The text at a JSON pointer; empty if there is none.
     pub(super) fn text(&self, pointer: &str) -> &str {
-        self.body.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+        text(&self.body, pointer)
+    }
+
+    /// The items of the list at a JSON pointer.
+    pub(super) fn items(&self, pointer: &str) -> impl Iterator<Item = &Value> + use<'_> {
+        items(&self.body, pointer)
+    }
+
+    /// The `resourceVersion` of the object that it holds.
+    pub(super) fn version(&self) -> &str {
+        self.text("/metadata/resourceVersion")
+    }
+
+    /// Itself, or the reason of a failure.
+    pub(super) fn succeeded(self) -> Result<Self, String> {
+        if self.status.is_success() { Ok(self) } else { Err(self.message()) }
     }
 
     /// The object that it holds, without what belongs to one life of it.
@@ -54,7 +82,8 @@ impl Reply {
     /// The same as a manifest that replaces the object with this `resourceVersion`.
     pub(super) fn as_replacement(&self, version: &str) -> Result<Value, String> {
         let mut object = self.object()?;
-        object.take_owners_of(self.body.to_string().as_bytes())?;
+        let owners = object.owners().to_vec();
+        object.set_owners(&owners)?;
         object.expect_version(version)?;
         Ok(object.to_json().unwrap_or_default())
     }
@@ -79,12 +108,14 @@ impl Proxy {
         fits.context("TMPDIR is too long for the path of a socket: set it to a shorter one")?;
         let mut command = Command::new("kubectl");
         command.args(["proxy", "--reject-paths=^$", "--unix-socket"]).arg(&socket);
+        // The server of a gateway such as Rancher has a path.
+        command.arg("--append-server-path");
         if let Some(file) = kubeconfig {
             command.arg("--kubeconfig").arg(file);
         }
         let started = command.stdout(Stdio::piped()).spawn();
         let process = started.context("start kubectl, which --kubeconfig needs in the PATH")?;
-        let mut this = Self { process, socket, _home: home };
+        let mut this = Self { process, socket, is_failing: AtomicBool::new(false), _home: home };
         let mut printed = BufReader::new(this.process.stdout.take().context("read from kubectl")?);
         let first_line = tokio::task::spawn_blocking(move || printed.read_line(&mut String::new()));
         let has_started = first_line.await?.context("read from kubectl")? > 0;
@@ -99,41 +130,92 @@ impl Proxy {
         self.call(Method::GET, path, ("application/json", Vec::new())).await
     }
 
-    /// Sends a body of a media type. Fails only if there is no answer.
+    /// Sends a merge patch.
+    pub(super) async fn patch(&self, path: &str, patch: &Value) -> Result<Reply> {
+        let body = ("application/merge-patch+json", patch.to_string().into_bytes());
+        self.call(Method::PATCH, path, body).await
+    }
+
+    /// Sends a body of a media type, and repeats that while the server is busy or fails. Every
+    /// write of an undo is a creation or names a version, so none takes effect twice. Fails only if
+    /// there is no answer of kube-apiserver.
     pub(super) async fn call(
         &self,
         method: Method,
         path: &str,
         (media_type, body): (&str, Vec<u8>),
     ) -> Result<Reply> {
+        const DOING: &str = "call kube-apiserver through kubectl";
+        let is_write = method != Method::GET;
+        let is_failing = is_write && self.is_failing.load(Ordering::Relaxed);
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, "localhost")
             .header(header::ACCEPT, "application/json")
-            .header(header::USER_AGENT, "quorate-undo")
+            .header(header::USER_AGENT, UNDO_MANAGER)
             .header(header::CONTENT_TYPE, media_type)
             .body(Full::new(Bytes::from(body)))?;
-        let exchange = async {
-            let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
-            let (mut sender, connection) = http1::handshake(stream).await?;
-            tokio::spawn(connection);
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| anyhow!(error))?.to_bytes();
-            // The proxy's own failures are plain text, or have no body.
-            let parsed = serde_json::from_slice(&body).ok();
-            ensure!(
-                parsed.is_some() || head.status == StatusCode::NOT_FOUND,
-                "{} {}",
-                head.status,
-                String::from_utf8_lossy(&body).trim().escape_debug()
-            );
-            Ok(Reply { status: head.status, body: parsed.unwrap_or_default() })
+        let mut retries = 0;
+        let (head, body) = loop {
+            let answer = tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request.clone())).await;
+            let (head, body) = answer.map_err(anyhow::Error::from).flatten().context(DOING)?;
+            let asked = head.headers.get(header::RETRY_AFTER);
+            let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok());
+            match retry_pause(head.status, asked.map(Duration::from_secs), retries, is_failing) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => break (head, body),
+            }
+            retries += 1;
         };
-        let answer = tokio::time::timeout(CALL_WAIT_MAX, exchange).await;
-        answer.map_err(anyhow::Error::from).flatten().context("call kube-apiserver through kubectl")
+        if is_write {
+            self.is_failing.store(head.status.is_server_error(), Ordering::Relaxed);
+        }
+        // The failures of the proxy and of gateways are plain text, or have no body.
+        let parsed = serde_json::from_slice(&body).ok();
+        ensure!(
+            parsed.is_some() || head.status == StatusCode::NOT_FOUND,
+            "{DOING}: {} {}",
+            head.status,
+            String::from_utf8_lossy(&body).trim().escape_debug()
+        );
+        // A warning is a code, an agent and a quoted text.
+        let warnings =
+            head.headers.get_all(header::WARNING).iter().filter_map(|it| {
+                serde_json::from_str(it.to_str().ok()?.splitn(3, ' ').nth(2)?).ok()
+            });
+        Ok(Reply {
+            status: head.status,
+            body: parsed.unwrap_or_default(),
+            warnings: warnings.collect(),
+        })
     }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<(Parts, Bytes)> {
+        let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
+        let (mut sender, connection) = http1::handshake(stream).await?;
+        tokio::spawn(connection);
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        Ok((head, body.map_err(|error| anyhow!(error))?.to_bytes()))
+    }
+}
+
+/// The pause before a call is repeated; `None` if its answer is final.
+fn retry_pause(
+    status: StatusCode,
+    asked: Option<Duration>,
+    retries: u32,
+    is_failing: bool,
+) -> Option<Duration> {
+    let retries_max = match status.as_u16() {
+        429 => BUSY_RETRIES_MAX,
+        500.. if asked.is_some() => BUSY_RETRIES_MAX,
+        500.. if !is_failing => FAILURE_RETRIES_MAX,
+        _ => 0,
+    };
+    let pause = || asked.unwrap_or(RETRY_PAUSE_FIRST * (1 << retries)).min(RETRY_PAUSE_MAX);
+    (retries < retries_max).then(pause)
 }
 
 impl Drop for Proxy {
@@ -150,4 +232,36 @@ pub(super) fn segment(name: &str) -> String {
         _ => format!("%{byte:02X}"),
     };
     name.bytes().map(escaped).collect()
+}
+
+/// The items of the list at a JSON pointer.
+pub(super) fn items<'v>(
+    object: &'v Value,
+    pointer: &str,
+) -> impl Iterator<Item = &'v Value> + use<'v> {
+    object.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+}
+
+/// The text at a JSON pointer; empty if there is none.
+pub(super) fn text<'v>(object: &'v Value, pointer: &str) -> &'v str {
+    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undo_repeats_calls_within_limits() {
+        let pauses = |status: u16, asked: Option<u64>, is_failing| {
+            let status = StatusCode::from_u16(status).unwrap();
+            let pause = |it| retry_pause(status, asked.map(Duration::from_secs), it, is_failing);
+            (0..).map_while(pause).map(|it| it.as_millis()).collect::<Vec<_>>()
+        };
+        assert_eq!(pauses(429, Some(1), true), [1_000; 10]);
+        assert_eq!(pauses(503, Some(3_600), true), [30_000; 10]);
+        assert_eq!(pauses(500, None, false), [250, 500, 1_000, 2_000]);
+        assert_eq!(pauses(429, None, false).len(), 10);
+        assert!(pauses(500, None, true).is_empty() && pauses(403, Some(1), false).is_empty());
+    }
 }

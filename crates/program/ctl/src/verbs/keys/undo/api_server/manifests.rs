@@ -24,23 +24,26 @@ const FILES: [(&str, &str); 2] = [("create.json", "create"), ("replace.json", "r
 pub(super) struct Manifests {
     draft: TempDir,
     path: PathBuf,
+    /// The objects that a refusal holds back go into a file for which no command is printed.
+    holds_back: bool,
 }
 
 impl Manifests {
-    pub(super) fn create(path: &Path) -> Result<Self> {
+    pub(super) fn create(path: &Path, holds_back: bool) -> Result<Self> {
         let shown = path.display();
         ensure!(path.symlink_metadata().is_err(), "{shown} exists: give --manifests a new name");
         let mut draft = tempfile::Builder::new();
         let draft = draft.prefix(".quorate-").permissions(Permissions::from_mode(0o700));
         let draft = draft.tempdir_in(backup_file::directory_of(path));
         let draft = draft.with_context(|| format!("make a directory beside {shown}"))?;
-        Ok(Self { draft, path: path.to_owned() })
+        Ok(Self { draft, path: path.to_owned(), holds_back })
     }
 
-    pub(super) fn add(&self, object: &Value) -> Result<()> {
+    pub(super) fn add(&self, object: &Value, is_held: bool) -> Result<()> {
         let [(new, _), (replacing, _)] = FILES;
         let name =
             if object.pointer("/metadata/resourceVersion").is_some() { replacing } else { new };
+        let name = if is_held && self.holds_back { "held-back.json" } else { name };
         let file = File::options().create(true).append(true).open(self.draft.path().join(name));
         let text = format!("{object:#}\n");
         file.and_then(|mut it| it.write_all(text.as_bytes())).context("write the manifests")

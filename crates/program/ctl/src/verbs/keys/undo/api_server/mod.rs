@@ -1,38 +1,39 @@
 //! An undo that kube-apiserver checks and writes.
 //!
-//! The old objects come from the store's history or a backup, and go into a plan. The [`writer`]
-//! sends the plan through [`kubectl`]: as dry runs for the preview, and for real once it is
-//! confirmed. Validation, admission, allocation and storage versions are kube-apiserver's matter.
+//! The old objects come from the store's history or a backup, and go into a plan. A [`run`] has the
+//! [`writer`] send the plan through [`kubectl`]: as dry runs for the preview, and for real once it
+//! is confirmed. Validation, admission, allocation and storage versions are kube-apiserver's matter.
 //!
 //! Left out: deletions. An object that was created since stays.
 
+mod cluster;
 mod control_plane;
+mod erasure;
 mod kubectl;
+mod links;
 mod manifests;
 mod report;
 mod resources;
+mod run;
 mod selection;
 mod volumes;
 mod writer;
 
-use std::collections::BTreeSet;
-
-use quorate_cli_common::{
-    CliError,
-    progress::{ProgressReporter, ProgressUnit},
-};
+use quorate_cli_common::CliError;
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
+use quorate_undo::schedule::Mode;
 use tempfile::NamedTempFile;
 
 use self::{
-    kubectl::Proxy,
-    manifests::Manifests,
-    report::{Fate, Report},
-    selection::make_plan,
-    writer::{Writer, Written},
+    cluster::Cluster, kubectl::Proxy, manifests::Manifests, report::Report, run::Run,
+    selection::make_plan, writer::Writer,
 };
 use super::{UndoArgs, past::Past, plan::Plan, scope::Scope};
 use crate::{args::coded, client::session::Session};
+
+const HELD: &str = "custom resources, workloads and webhooks are held back while an earlier object \
+    is refused, since a controller might start without it, or make an empty one in its place. Remove \
+    the cause of each refusal, or add --despite-refusals to write them all the same";
 
 /// Returns what would be written, and its plan unless that is empty or manifests are saved.
 pub(super) async fn preview(
@@ -41,15 +42,20 @@ pub(super) async fn preview(
     args: &UndoArgs,
 ) -> Result<(Report, Option<NamedTempFile>), CliError> {
     // A wrong kubeconfig or file name must not wait for a long restore.
-    let manifests = args.manifests.as_deref().map(Manifests::create).transpose()?;
+    let manifests =
+        args.manifests.as_deref().map(|it| Manifests::create(it, !args.despite_refusals));
+    let manifests = manifests.transpose()?;
     let proxy = Proxy::start(args.kubeconfig_file()).await?;
     let control_plane = control_plane::ControlPlane::ask(&proxy).await?;
     let past = Past::find(session, scope, args).await?;
     let mut report = Report::of_preview(scope, &past, args.limit);
-    let file = make_plan(&past, scope, args, &mut report).await?;
+    let mut cluster = Cluster::new(proxy, past.channel.clone(), control_plane);
+    let file = make_plan(&mut cluster, &past, scope, args, &mut report).await?;
     let mut plan = Plan::open(file.path())?;
-    let writer = Writer::new(proxy, past.channel, control_plane, true);
-    send(writer, &mut plan, &mut report, manifests.as_ref()).await?;
+    let run = Run::of(Writer::new(cluster, args, true), Mode::Preview, &mut plan, &mut report);
+    if run.await?.send(manifests.as_ref()).await? && !args.despite_refusals {
+        report.warn(HELD.to_owned());
+    }
     if let Some(manifests) = manifests {
         report.offer_manifests(&manifests.finish(args.kubeconfig_file())?);
         return Ok((report, None));
@@ -72,52 +78,15 @@ pub(super) async fn apply(
         return Err(coded(1, text));
     }
     let mut report = Report::of_writes();
-    let writer = Writer::new(proxy, channel, control_plane, false);
-    let sent = send(writer, &mut plan, &mut report, None).await;
+    let writer = Writer::new(Cluster::new(proxy, channel, control_plane), args, false);
+    let mode = if args.despite_refusals { Mode::DespiteRefusals } else { Mode::Careful };
+    let sent = Run::of(writer, mode, &mut plan, &mut report).await?.send(None).await;
     session.show(&report)?;
-    sent?;
-    if report.has_refusals() {
+    if sent? {
+        return Err(coded(1, HELD));
+    }
+    if report.is_incomplete() {
         return Err(coded(1, "some objects were refused, and the others are written"));
     }
-    Ok(())
-}
-
-/// Sends the plan's open steps by their ranks, and marks those that need no repetition.
-async fn send(
-    mut writer: Writer,
-    plan: &mut Plan,
-    report: &mut Report,
-    manifests: Option<&Manifests>,
-) -> Result<(), CliError> {
-    let progress =
-        ProgressReporter::begin("send", ProgressUnit::Items("objects"), Some(plan.steps));
-    plan.rewind()?;
-    let ranks = (0..plan.steps).map(|_| Ok(plan.next()?.step.rank));
-    for rank in ranks.collect::<anyhow::Result<BTreeSet<_>>>()? {
-        plan.rewind()?;
-        for _ in 0..plan.steps {
-            let entry = plan.next()?;
-            if entry.step.rank != rank {
-                continue;
-            }
-            progress.add(1);
-            if entry.is_done {
-                continue;
-            }
-            let Written { mut fate, mut note, objects } = writer.write(&entry.step).await?;
-            if fate == Fate::Unchanged || (fate != Fate::Refused && !writer.is_dry) {
-                plan.mark_done(&entry)?;
-            }
-            if let Some(manifests) = manifests {
-                if fate == Fate::Unchecked && objects.is_empty() {
-                    fate = Fate::Refused;
-                    note.push_str("; without a dry run there is no manifest");
-                }
-                objects.iter().try_for_each(|it| manifests.add(it))?;
-            }
-            report.add(&entry.step.key, fate, &note);
-        }
-    }
-    progress.finish();
     Ok(())
 }

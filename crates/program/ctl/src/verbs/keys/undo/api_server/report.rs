@@ -16,6 +16,9 @@ use crate::{
     },
 };
 
+/// The objects that a write lists for each fate, other than a refusal.
+const NOTES_LISTED_MAX: u64 = 100;
+
 /// What becomes of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -24,6 +27,8 @@ pub(super) enum Fate {
     ChangeBack,
     /// No dry run is possible before other objects are back.
     Unchecked,
+    /// It waits for an object that is refused.
+    Held,
     Refused,
     /// Kubernetes manages it.
     Skip,
@@ -40,6 +45,7 @@ impl Fate {
             Self::BringBack => ["bring back", "BringBack", "Bring back", "Brought back"],
             Self::ChangeBack => ["change back", "ChangeBack", "Change back", "Changed back"],
             Self::Unchecked => ["try later", "Unchecked", "Not checked yet", "Not checked"],
+            Self::Held => ["held back", "Held", "Held back", "Held back"],
             Self::Refused => ["REFUSED", "Refused", "Refused", "Refused"],
             Self::Skip => ["skip", "Skip", "Skip", "Skipped"],
             Self::Keep => ["keep", "Keep", "Keep", "Kept"],
@@ -70,6 +76,8 @@ pub(crate) struct Report {
     to_revision: Option<i64>,
     #[serde(flatten, serialize_with = "as_map")]
     counts: BTreeMap<Fate, u64>,
+    #[serde(skip)]
+    listed: BTreeMap<Fate, u64>,
     keys: Vec<ListedObject>,
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,22 +103,38 @@ impl Report {
         }
     }
 
-    /// It lists only the refusals.
+    /// It lists only the objects that have a note.
     pub(super) fn of_writes() -> Self {
-        Self { nothing: "Nothing was written.", ..Self::default() }
+        Self { nothing: "Nothing was written.", listed_max: NOTES_LISTED_MAX, ..Self::default() }
     }
 
     pub(super) fn add(&mut self, key: &[u8], fate: Fate, note: &str) {
-        let count = self.counts.entry(fate).or_default();
-        *count += 1;
+        let is_plain = fate == Fate::Unchanged || self.title.is_none();
         let listed_max = match fate {
             Fate::Refused => UNDO_LISTED_KEYS_MAX.into(),
-            Fate::Unchanged => 0,
-            Fate::BringBack | Fate::ChangeBack | Fate::Unchecked | Fate::Skip | Fate::Keep => {
-                self.listed_max
-            }
+            _ if is_plain && note.is_empty() => 0,
+            Fate::BringBack
+            | Fate::ChangeBack
+            | Fate::Unchecked
+            | Fate::Held
+            | Fate::Skip
+            | Fate::Keep
+            | Fate::Unchanged => self.listed_max,
         };
-        if *count <= listed_max {
+        self.list(key, fate, note, listed_max);
+    }
+
+    /// Adds an object that stays away although no controller derives it. Other objects of its fate
+    /// do not crowd it out of the list.
+    pub(super) fn add_omission(&mut self, key: &[u8], fate: Fate, note: &str) {
+        self.list(key, fate, note, UNDO_LISTED_KEYS_MAX.into());
+    }
+
+    fn list(&mut self, key: &[u8], fate: Fate, note: &str, listed_max: u64) {
+        *self.counts.entry(fate).or_default() += 1;
+        let listed = self.listed.entry(fate).or_default();
+        if *listed < listed_max {
+            *listed += 1;
             let key = Bytes::copy_from_slice(key);
             self.keys.push(ListedObject { action: fate, key, note: note.to_owned() });
         }
@@ -125,8 +149,8 @@ impl Report {
         self.counts.keys().any(|fate| *fate <= Fate::Refused)
     }
 
-    pub(super) fn has_refusals(&self) -> bool {
-        self.counts.contains_key(&Fate::Refused)
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.counts.contains_key(&Fate::Refused) || self.counts.contains_key(&Fate::Held)
     }
 
     /// Adds the commands that write the saved manifests.

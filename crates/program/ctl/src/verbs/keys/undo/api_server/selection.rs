@@ -1,6 +1,6 @@
 //! Chooses the old objects of a plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_cli_common::{
     CliError,
@@ -10,11 +10,16 @@ use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use quorate_undo::kubernetes::{Kind, Manifest, Object, Skip};
 use tempfile::NamedTempFile;
 
-use super::report::{Fate, Report};
+use super::{
+    cluster::Cluster,
+    report::{Fate, Report},
+};
 use crate::{
     args::prefix_range,
+    print::shown_text,
     verbs::keys::undo::{
         UndoArgs,
+        kubernetes::read,
         past::Past,
         plan::{Head, PlanWriter, Step},
         scan::{Scan, next_of_both},
@@ -22,17 +27,25 @@ use crate::{
     },
 };
 
+const LOCK: &str = "it is a lock";
+
 struct Selection<'a> {
+    cluster: &'a mut Cluster,
     past: &'a Past,
     scope: &'a Scope,
     plan: PlanWriter,
     report: &'a mut Report,
     /// The prefixes whose deleted keys return too, each with the revision to take them from.
     companions: BTreeSet<(Vec<u8>, i64)>,
+    /// The former UIDs of the objects that the plan creates.
+    returning: BTreeSet<String>,
+    /// The present objects that have owners and no step, each with those owners' UIDs.
+    dependents: BTreeMap<Vec<u8>, Vec<String>>,
 }
 
 /// Saves the old objects that differ from the present, and reports those that are left alone.
 pub(super) async fn make_plan(
+    cluster: &mut Cluster,
     past: &Past,
     scope: &Scope,
     args: &UndoArgs,
@@ -45,30 +58,33 @@ pub(super) async fn make_plan(
         ..Head::default()
     };
     let plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
-    let mut selection = Selection { past, scope, plan, report, companions: BTreeSet::new() };
+    let mut selection = Selection {
+        cluster,
+        past,
+        scope,
+        plan,
+        report,
+        companions: BTreeSet::new(),
+        returning: BTreeSet::new(),
+        dependents: BTreeMap::new(),
+    };
     let mut old = past.scan(scope.range())?;
-    let mut present =
-        selection.present(RangeRequest { keys_only: args.only_deleted, ..scope.range() });
+    let mut present = selection.present(scope.range());
     let progress = ProgressReporter::begin("compare", ProgressUnit::Items("keys"), None);
-    while let Some((key, then, now)) =
-        next_of_both(&mut old, &mut present, args.only_deleted).await?
-    {
+    while let Some((key, then, now)) = next_of_both(&mut old, &mut present, false).await? {
         progress.add(1);
-        if (args.only_deleted && now.is_some()) || !scope.covers(&key, then.as_ref()) {
+        if !scope.covers(&key, then.as_ref()) {
             continue;
         }
-        let Some(mut then) = then else {
+        selection.note_dependent(now.as_ref());
+        if let Some(then) = then {
+            selection.compare(then, now, past.revision, args.only_deleted).await?;
+        } else if !args.only_deleted {
             selection.report.add(&key, Fate::Keep, "it was created since; kubectl can delete it");
-            continue;
-        };
-        let is_same = |then: &KeyValue| now.as_ref().is_some_and(|now| now.value == then.value);
-        let is_rewound = !is_same(&then) && past.rewinds_objects;
-        let before_deletion = if is_rewound { past.rewind(&mut then).await? } else { None };
-        if !is_same(&then) {
-            selection.add(&then, now.as_ref(), before_deletion.unwrap_or(past.revision))?;
         }
     }
     selection.add_companions().await?;
+    selection.add_survivors().await?;
     progress.finish();
     Ok(selection.plan.finish()?)
 }
@@ -79,79 +95,217 @@ impl Selection<'_> {
         Scan::of_present(self.past.channel.clone(), range)
     }
 
+    /// Plans what takes a key back to its version `then`, which was current at `revision`.
+    async fn compare(
+        &mut self,
+        then: KeyValue,
+        now: Option<KeyValue>,
+        revision: i64,
+        only_deleted: bool,
+    ) -> Result<(), CliError> {
+        let is_same = |then: &KeyValue| now.as_ref().is_some_and(|now| now.value == then.value);
+        // Events expire by themselves, and would crowd the other skipped objects out of the list.
+        if then.lease != 0 || is_same(&then) {
+            return Ok(());
+        }
+        let (then, revision) = self.before_deletion(then, revision).await?;
+        if is_same(&then) {
+            return Ok(());
+        }
+        let Ok(object) = Manifest::of(&then.value) else {
+            if only_deleted && now.is_some() {
+                return Ok(());
+            }
+            return self.add_unreadable(&then, now.as_ref()).await;
+        };
+        let Some(now) = now else { return Ok(self.add(&then, &object, None, revision)?) };
+        let readable = self.cluster.readable(&now, self.past.header.revision).await?;
+        let present = Manifest::of(&readable.value).ok();
+        let is_left_alone = only_deleted || reason_to_skip(&object, true).is_some();
+        if let Some(present) = present.as_ref().filter(|_| object.skip().is_none()) {
+            let is_newer = present.uid() != object.uid();
+            let volume = object.claim_volume();
+            let has_lost_volume = is_newer && volume.is_some() && present.claim_volume() != volume;
+            // The old object is gone or going. Its return is refused until its name is free.
+            if present.is_terminating() || has_lost_volume {
+                return Ok(self.add(&then, &object, None, revision)?);
+            }
+            if is_left_alone && present.is_unfinished_copy_of(&object) {
+                return Ok(self.add_link(&then, &now)?);
+            }
+            let has_other_data =
+                is_newer && object.class() == Kind::Passive && present.encode() != object.encode();
+            let is_uninstalled =
+                present.is_uninstalled_release() && !object.is_uninstalled_release();
+            if only_deleted && (has_other_data || is_uninstalled) {
+                let how =
+                    if is_uninstalled { "Helm has uninstalled it" } else { "it was created anew" };
+                let note =
+                    format!("{how}: to change it back, undo this key without --only-deleted");
+                self.report.add_omission(&then.key, Fate::Keep, &note);
+            }
+        }
+        if only_deleted {
+            return Ok(());
+        }
+        if let Some(why) = present.and_then(|it| reason_to_skip(&it, true)) {
+            self.report.add(&then.key, Fate::Skip, why);
+            return Ok(());
+        }
+        Ok(self.add(&then, &object, Some(&now), revision)?)
+    }
+
+    /// The last version before its deletion began, made readable, and a revision that had it.
+    async fn before_deletion(
+        &mut self,
+        mut pair: KeyValue,
+        mut revision: i64,
+    ) -> Result<(KeyValue, i64), CliError> {
+        loop {
+            let readable = self.cluster.readable(&pair, revision).await?;
+            let Some(object) =
+                Manifest::of(&readable.value).ok().filter(Manifest::is_being_deleted)
+            else {
+                return Ok((readable, revision));
+            };
+            let earlier = self.past.version_before(&pair).await?;
+            let Some(earlier) = earlier.filter(|_| self.past.rewinds_objects) else {
+                if !object.is_terminating() {
+                    self.report.warn(format!(
+                        "Helm was uninstalling the release {} then, and will not upgrade it: give \
+                         --to a revision before {}",
+                        shown_text(object.name().as_bytes()),
+                        pair.mod_revision
+                    ));
+                }
+                return Ok((readable, revision));
+            };
+            revision = pair.mod_revision - 1;
+            pair = earlier;
+        }
+    }
+
     /// Plans the write of an object as it was at `revision`, unless it is skipped.
     fn add(
         &mut self,
         then: &KeyValue,
+        object: &Manifest,
         now: Option<&KeyValue>,
         revision: i64,
     ) -> anyhow::Result<()> {
-        // Events expire by themselves, and would crowd the other skipped objects out of the list.
-        if then.lease != 0 {
+        if let Some(why) = reason_to_skip(object, now.is_some()) {
+            if now.is_some() || matches!(object.skip(), Some(Skip::Derived | Skip::Lock)) {
+                self.report.add(&then.key, Fate::Skip, why);
+            } else {
+                self.report.add_omission(&then.key, Fate::Skip, why);
+            }
             return Ok(());
         }
-        if let Some(why) = reason_to_skip(then, now) {
-            self.report.add(&then.key, Fate::Skip, why);
-            return Ok(());
+        self.companions.extend(object.companions(&then.key).map(|prefix| (prefix, revision)));
+        self.returning.extend(now.is_none().then(|| object.uid().to_owned()));
+        self.dependents.remove(&*then.key);
+        self.plan.add(&step_of(then).over(now))
+    }
+
+    /// A value that cannot be sent stays in the plan, which may be its last copy.
+    async fn add_unreadable(
+        &mut self,
+        then: &KeyValue,
+        now: Option<&KeyValue>,
+    ) -> Result<(), CliError> {
+        match self.cluster.path_of(&then.key).await? {
+            Some(path) if path.starts_with("leases/") => {
+                self.report.add(&then.key, Fate::Skip, LOCK)
+            }
+            None if Object::of(&then.value).is_none() => {
+                let why = "it is no key of Kubernetes: undo it without --kubeconfig";
+                self.report.add(&then.key, Fate::Skip, why);
+            }
+            Some(_) | None => self.plan.add(&step_of(then).over(now))?,
         }
-        // A value that cannot be sent stays in the plan, which may be its last copy.
-        let object = Manifest::of(&then.value).ok();
-        let companions = object.as_ref().and_then(|it| it.companions(&then.key));
-        self.companions.extend(companions.map(|prefix| (prefix, revision)));
-        let rank = object.map_or(0, |it| it.rank());
-        let step =
-            Step { key: then.key.clone(), value: then.value.clone(), rank, ..Step::default() };
-        self.plan.add(&step.over(now))
+        Ok(())
+    }
+
+    /// Plans to give the object `now` the owners and the field managers of `former`.
+    fn add_link(&mut self, former: &KeyValue, now: &KeyValue) -> anyhow::Result<()> {
+        self.dependents.remove(&*now.key);
+        // Release 0.5.0 takes it for a replacement, which must not pass its comparison.
+        self.plan.add(&Step { is_link_only: true, mod_revision: 1, ..step_of(former) })
+    }
+
+    fn note_dependent(&mut self, now: Option<&KeyValue>) {
+        let Some(now) = now else { return };
+        let Ok(object) = Manifest::of(&now.value) else { return };
+        if !object.owners().is_empty() && !object.is_terminating() {
+            let owners = object.owners().iter().map(|it| it.uid.clone());
+            self.dependents.insert(now.key.to_vec(), owners.collect());
+        }
+    }
+
+    /// Adds the objects that still name a returning owner, whose old UID would get them deleted.
+    async fn add_survivors(&mut self) -> Result<(), CliError> {
+        for (key, owners) in std::mem::take(&mut self.dependents) {
+            if owners.iter().any(|it| self.returning.contains(it))
+                && let Some(now) = read(&self.past.channel, key).await?
+            {
+                self.add_link(&now, &now)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the deleted companions that the undo's own range lacks, and theirs in turn.
     async fn add_companions(&mut self) -> Result<(), CliError> {
-        let mut added = BTreeSet::new();
+        let mut seen = BTreeSet::new();
+        let mut added = 0;
         while !self.companions.is_empty() {
             // The latest version of a key comes first.
             for (prefix, revision) in std::mem::take(&mut self.companions).iter().rev() {
                 let (key, range_end) = prefix_range(prefix);
                 let range = RangeRequest { key, range_end, ..RangeRequest::default() };
                 let mut old = self.past.scan_at(range.clone(), *revision)?;
-                let mut present = self.present(RangeRequest { keys_only: true, ..range });
+                let mut present = self.present(range);
                 while let Some((key, then, now)) =
                     next_of_both(&mut old, &mut present, true).await?
                 {
-                    let (Some(mut then), None) = (then, now) else { continue };
+                    let Some(then) = then else { continue };
                     let is_in_range = self.scope.has(&key, &then) && self.past.has(&key).await?;
-                    if !is_in_range && added.insert(key.to_vec()) {
-                        let before_deletion = self.past.rewind(&mut then).await?;
-                        self.add(&then, None, before_deletion.unwrap_or(*revision))?;
+                    if !is_in_range && seen.insert(key.to_vec()) {
+                        added += u64::from(now.is_none());
+                        self.note_dependent(now.as_ref());
+                        self.compare(then, now, *revision, true).await?;
                     }
                 }
             }
         }
-        if !added.is_empty() {
+        if added > 0 {
             self.report.warn(format!(
-                "deleted objects beyond the given range that return too: {}. They are a \
-                 definition's objects, or claims that a controller might create anew and empty",
-                added.len()
+                "deleted objects beyond the given range that return too: {added}. They are a \
+                 definition's objects, or claims that a controller might create anew and empty"
             ));
         }
         Ok(())
     }
 }
 
-fn reason_to_skip(then: &KeyValue, now: Option<&KeyValue>) -> Option<&'static str> {
-    if Object::of(&then.value).is_none() {
-        return Some("it is no object of Kubernetes");
-    }
-    let versions = [Some(then), now].into_iter().flatten();
-    let versions: Vec<_> = versions.filter_map(|it| Manifest::of(&it.value).ok()).collect();
-    match versions.iter().find_map(Manifest::skip) {
-        Some(Skip::Controlled) => Some("a controller owns it"),
-        Some(Skip::Lock) => Some("it is a lock"),
-        Some(Skip::RunsOnce) => Some("it would run again; if it should, create it with kubectl"),
+fn step_of(then: &KeyValue) -> Step {
+    Step { key: then.key.clone(), value: then.value.clone(), ..Step::default() }
+}
+
+/// Why an object is not written, with the way out. `exists` tells whether its key does now.
+pub(super) fn reason_to_skip(object: &Manifest, exists: bool) -> Option<&'static str> {
+    match object.skip() {
+        Some(Skip::Derived) => Some("a controller derives it"),
+        Some(Skip::Lock) => Some(LOCK),
+        Some(Skip::RunsOnce) => {
+            Some("it would run again; to keep its status, undo this key without --kubeconfig")
+        }
         Some(Skip::Token) => Some("a token is bound to its account's UID; request a new one"),
-        Some(Skip::Terminating) => Some("its deletion has begun"),
+        Some(Skip::Terminating) => {
+            Some("its deletion had begun; undo this key to an earlier revision")
+        }
         // An old binding or reclaim policy could get a volume erased.
-        None => (now.is_some()
-            && versions.iter().any(|it| matches!(it.class(), Kind::Claim | Kind::Volume)))
-        .then_some("a claim or a volume that exists is never replaced"),
+        None => (exists && matches!(object.class(), Kind::Claim | Kind::Volume))
+            .then_some("a claim or a volume that exists is never replaced"),
     }
 }

@@ -4,15 +4,18 @@
 //! reference reserves the volume for the claim of that name, and Kubernetes binds them anew.
 
 use anyhow::Result;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use quorate_undo::kubernetes::Manifest;
 use serde_json::{Value, json};
 
-use super::kubectl::{Proxy, Reply, segment};
+use super::{
+    cluster::Stop,
+    kubectl::{Proxy, Reply, segment},
+};
 
 /// The state of a returning claim's volume.
 pub(super) enum Rebinding {
-    /// It waits for the claim, or the claim exists.
+    /// It waits for the claim or has it, or a newer claim wants another volume.
     Needless,
     /// It is absent.
     Gone,
@@ -30,8 +33,8 @@ pub(super) async fn reserve(
     name: &str,
     query: &str,
 ) -> Result<Rebinding> {
-    // A claim that is there may be using the volume.
-    if get_claim(proxy, &claim.namespace(), &claim.name()).await?.status != StatusCode::NOT_FOUND {
+    let present = get_claim(proxy, &claim.namespace(), &claim.name()).await?;
+    if present.status != StatusCode::NOT_FOUND && present.text("/spec/volumeName") != name {
         return Ok(Rebinding::Needless);
     }
     let path = format!("/api/v1/persistentvolumes/{}", segment(name));
@@ -48,14 +51,14 @@ pub(super) async fn reserve(
     if !holder.is_empty() && (namespace != claim.namespace() || holder != claim.name()) {
         return refused(&format!("it belongs to the claim {namespace}/{holder} now"));
     }
-    if uid.is_empty() {
+    // A claim that is there may be using the volume.
+    if uid.is_empty() || uid == present.text("/metadata/uid") {
         return Ok(Rebinding::Needless);
     }
     let spec = json!({ "claimRef": { "uid": "", "resourceVersion": "" } });
     let version = volume.text("/metadata/resourceVersion");
     let patch = json!({ "metadata": { "resourceVersion": version }, "spec": spec });
-    let patch = ("application/merge-patch+json", patch.to_string().into_bytes());
-    let patched = proxy.call(Method::PATCH, &format!("{path}{query}"), patch).await?;
+    let patched = proxy.patch(&format!("{path}{query}"), &patch).await?;
     if !patched.status.is_success() {
         return refused(&patched.message());
     }
@@ -64,10 +67,14 @@ pub(super) async fn reserve(
 }
 
 /// The UID of the claim that has outlived the returning `volume`, and still names it.
-pub(super) async fn living_claim(proxy: &Proxy, volume: &Manifest) -> Result<Option<String>> {
+pub(super) async fn living_claim(proxy: &Proxy, volume: &Manifest) -> Result<Option<String>, Stop> {
     let Some((namespace, name)) = volume.volume_claim() else { return Ok(None) };
     let claim = get_claim(proxy, &namespace, &name).await?;
     let is_bound = claim.text("/spec/volumeName") == volume.name();
+    if is_bound && !claim.text("/metadata/deletionTimestamp").is_empty() {
+        let why = "its claim is being deleted, which might erase it: wait until the claim is gone";
+        return Err(why.to_owned().into());
+    }
     Ok(is_bound.then(|| claim.text("/metadata/uid").to_owned()))
 }
 

@@ -4,28 +4,36 @@ use std::collections::BTreeSet;
 
 use hyper::{Method, StatusCode};
 use quorate_cli_common::CliError;
-use quorate_undo::kubernetes::{Kind, Manifest};
+use quorate_undo::{
+    kubernetes::{Kind, Manifest, Skip},
+    schedule::{Item, Stage, State},
+};
 use serde_json::Value;
 
 use super::{
-    control_plane::ControlPlane,
-    kubectl::{Proxy, Reply, segment},
+    cluster::{Cluster, Stop},
+    erasure,
+    kubectl::Reply,
+    links,
     report::Fate,
-    resources::{Resource, Resources, await_established},
+    resources::{Resource, await_established},
+    selection::reason_to_skip,
     volumes::{self, Rebinding},
 };
-use crate::{
-    client::channel::Channel,
-    verbs::keys::undo::{kubernetes::read, plan::Step},
+use crate::verbs::keys::undo::{
+    UndoArgs,
+    kubernetes::read,
+    plan::{Entry, Step},
 };
 
 /// A dry run needs its namespace to exist. This one always does, and is nearly empty.
 const STAND_IN_NAMESPACE: &str = "kube-public";
-const DRY_RUN: &str = "?dryRun=All";
+const RAW_UNDO: &str = "undo this key without --kubeconfig, and then apply this plan";
 
-/// The outcome of a step.
+/// The outcome of a task.
 pub(super) struct Written {
     pub(super) fate: Fate,
+    pub(super) state: State,
     /// The reason of a refusal, or what else the user should know.
     pub(super) note: String,
     /// The manifests with which `kubectl` would do the same.
@@ -34,42 +42,28 @@ pub(super) struct Written {
 
 impl Written {
     fn new(fate: Fate, note: impl Into<String>) -> Self {
-        Self { fate, note: note.into(), objects: Vec::new() }
+        let state = match fate {
+            Fate::BringBack | Fate::ChangeBack | Fate::Unchecked => State::Written,
+            Fate::Held | Fate::Refused => State::Refused,
+            Fate::Skip | Fate::Keep | Fate::Unchanged => State::Done,
+        };
+        Self { fate, state, note: note.into(), objects: Vec::new() }
     }
-}
 
-/// Why a step ends early.
-enum Stop {
-    /// This object is not written.
-    Refused(String),
-    /// No further one can be.
-    Failed(CliError),
-}
-
-impl From<String> for Stop {
-    fn from(why: String) -> Self {
-        Self::Refused(why)
-    }
-}
-
-impl From<CliError> for Stop {
-    fn from(error: CliError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl From<anyhow::Error> for Stop {
-    fn from(error: anyhow::Error) -> Self {
-        Self::Failed(error.into())
+    /// The object has its content already, and needs only its link.
+    fn to_link() -> Self {
+        Self::new(Fate::ChangeBack, "only its owners and field managers are renewed")
     }
 }
 
 pub(super) struct Writer {
-    proxy: Proxy,
-    store: Channel,
-    control_plane: ControlPlane,
-    pub(super) is_dry: bool,
-    resources: Resources,
+    cluster: Cluster,
+    is_dry: bool,
+    /// An object with a field that kube-apiserver would drop is refused.
+    is_strict: bool,
+    may_erase_volumes: bool,
+    /// The former UIDs of the objects that the plan creates.
+    returning: BTreeSet<String>,
     /// The namespaces and volumes that this run has created, or would have.
     new_namespaces: BTreeSet<String>,
     new_volumes: BTreeSet<String>,
@@ -77,60 +71,147 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(
-        proxy: Proxy,
-        store: Channel,
-        control_plane: ControlPlane,
-        is_dry: bool,
-    ) -> Self {
+    pub(super) fn new(cluster: Cluster, args: &UndoArgs, is_dry: bool) -> Self {
         Self {
-            proxy,
-            store,
-            control_plane,
+            cluster,
             is_dry,
-            resources: Resources::default(),
+            is_strict: args.manifests.is_none(),
+            may_erase_volumes: args.allow_erasing_volumes,
+            returning: BTreeSet::new(),
             new_namespaces: BTreeSet::new(),
             new_volumes: BTreeSet::new(),
             has_new_accounts: false,
         }
     }
 
+    /// A step's place in the schedule. Call it for every step before the first write.
+    pub(super) async fn item(&mut self, entry: &Entry) -> Result<Item, CliError> {
+        let Entry { step, is_done, .. } = entry;
+        let mut object = Manifest::of(&step.value).ok();
+        if object.is_none() && !is_done {
+            let decoded = self.cluster.decode_from_history(&step.key, &step.value).await?;
+            object = decoded.and_then(|it| Manifest::of(&it).ok());
+        }
+        let mut item = Item { stage: Stage::Configuration, is_done: *is_done, ..Item::default() };
+        if let Some(object) = object {
+            // The garbage collector is about to delete a survivor, so no stage may delay its link.
+            item.stage = if step.is_link_only { Stage::Foundation } else { object.stage() };
+            item.returning_uid = step.creates().then(|| object.uid().to_owned());
+            item.owners = object.owners().iter().map(|it| it.uid.clone()).collect();
+        }
+        self.returning.extend(item.returning_uid.clone());
+        Ok(item)
+    }
+
     pub(super) async fn write(&mut self, step: &Step) -> Result<Written, CliError> {
-        match self.try_write(step).await {
-            Ok(written) => Ok(written),
-            Err(Stop::Refused(why)) => Ok(Written::new(Fate::Refused, why)),
+        let Some(path) = self.cluster.path_of(&step.key).await? else {
+            let why = "the kubeconfig leads to ANOTHER CLUSTER than this key's: check `kubectl \
+                       config current-context` and --endpoints";
+            return Ok(Written { state: State::Dispensable, ..Written::new(Fate::Refused, why) });
+        };
+        let (resource, object) = match self.object_of(step).await {
+            Ok(found) => found,
+            // Pods wait for their Secrets.
+            Err(Stop::Refused(why)) if path.starts_with("secrets/") => {
+                let why = format!("{why}, before an operator generates another Secret");
+                return Ok(Written {
+                    state: State::Dispensable,
+                    ..Written::new(Fate::Refused, why)
+                });
+            }
+            Err(stop) => return refusal(stop),
+        };
+        self.try_write(step, &resource, object).await.or_else(refusal)
+    }
+
+    /// Finishes a step whose write has ended with `fate`.
+    pub(super) async fn link(&mut self, step: &Step, fate: Fate) -> Result<Written, CliError> {
+        let linked = async {
+            let (resource, object) = self.object_of(step).await?;
+            let path = object_path(&resource, &object);
+            let is_written = fate != Fate::Unchanged && !step.is_link_only;
+            links::link(&mut self.cluster, &path, &object, step.creates(), is_written).await
+        };
+        match linked.await {
+            Ok(note) => Ok(Written { state: State::Done, ..Written::new(fate, note) }),
+            Err(Stop::Refused(why)) => {
+                let why = format!("it may lack its owners and field managers: {why}");
+                Ok(Written { state: State::Unlinked, ..Written::new(Fate::Refused, why) })
+            }
             Err(Stop::Failed(error)) => Err(error),
         }
     }
 
-    async fn try_write(&mut self, step: &Step) -> Result<Written, Stop> {
-        let mut object = Manifest::of(&step.value)
-            .map_err(|why| format!("{why}: undo this key without --kubeconfig"))?;
-        if !self.control_plane.has(&self.store, &step.key).await? {
-            let why = "the kubeconfig leads to ANOTHER CLUSTER than this key's: check `kubectl \
-                       config current-context` and --endpoints";
-            return Err(why.to_owned().into());
-        }
-        let resource = self.resources.of(&self.proxy, &object).await??;
+    /// A step's object in a version that is served.
+    async fn object_of(&mut self, step: &Step) -> Result<(Resource, Manifest), Stop> {
+        let why = match Manifest::of(&step.value) {
+            Ok(object) => match self.resource_of(&object).await? {
+                Some(resource) => return Ok((resource, object)),
+                None => unserved(&object),
+            },
+            Err(why) => format!("{why}: {RAW_UNDO}"),
+        };
+        let Some(decoded) = self.cluster.decode_from_history(&step.key, &step.value).await? else {
+            return Err(why.into());
+        };
+        let object = Manifest::of(&decoded)?;
+        Ok((self.resource_of(&object).await?.ok_or(why)?, object))
+    }
+
+    async fn resource_of(&mut self, object: &Manifest) -> Result<Option<Resource>, Stop> {
+        let Cluster { proxy, resources, .. } = &mut self.cluster;
+        Ok(resources.of(proxy, &object.api_version(), &object.kind()).await??)
+    }
+
+    async fn try_write(
+        &mut self,
+        step: &Step,
+        resource: &Resource,
+        object: Manifest,
+    ) -> Result<Written, Stop> {
         let path = [object.namespace(), object.name()].join("/");
         if !step.key.ends_with(format!("/{}", path.trim_start_matches('/')).as_bytes()) {
             return Err(format!("it names another object than its key does: {path}").into());
         }
-        if step.mod_revision == 0 {
-            return self.bring_back(&resource, object).await;
+        if step.is_link_only {
+            let present = self.cluster.proxy.get(&object_path(resource, &object)).await?;
+            if present.status == StatusCode::NOT_FOUND && object.skip() == Some(Skip::Derived) {
+                return Ok(Written::new(Fate::Skip, ""));
+            }
+            let gone = |why| format!("{why}: preview the undo again");
+            present.succeeded().map_err(gone)?;
+            return Ok(Written::to_link());
         }
-        let now = read(&self.store, step.key.to_vec()).await?.unwrap_or_default();
+        // The preview may have been unable to read it.
+        if let Some(why) = reason_to_skip(&object, !step.creates()) {
+            let fate = if object.is_terminating() { Fate::Refused } else { Fate::Skip };
+            return Ok(Written::new(fate, why));
+        }
+        if step.creates() {
+            return self.bring_back(resource, object).await;
+        }
+        let now = read(&self.cluster.store, step.key.to_vec()).await?.unwrap_or_default();
         if step.is_revision_reused(&now) {
-            return Err("it has another value than was shown, as after a restore"
-                .to_owned()
-                .into());
+            let why = "it has another value than was shown, as after a restore";
+            return Err(why.to_owned().into());
         }
-        object.take_owners_of(&now.value)?;
-        self.change_back(&resource, object, Some(&step.mod_revision.to_string())).await
+        let present = self.cluster.proxy.get(&object_path(resource, &object)).await?.succeeded()?;
+        self.change_back(resource, object, &present, Some(&step.mod_revision.to_string())).await
     }
 
-    fn query(&self) -> &'static str {
-        if self.is_dry { DRY_RUN } else { "" }
+    fn query(&self, is_dry: bool) -> String {
+        let validation = if self.is_strict { "Strict" } else { "Warn" };
+        format!("?fieldValidation={validation}{}", if is_dry { "&dryRun=All" } else { "" })
+    }
+
+    async fn create(
+        &self,
+        resource: &Resource,
+        object: &Manifest,
+        is_dry: bool,
+    ) -> Result<Reply, Stop> {
+        let path = resource.collection(&object.namespace()) + &self.query(is_dry);
+        Ok(self.cluster.proxy.call(Method::POST, &path, object.encode()).await?)
     }
 
     async fn bring_back(
@@ -138,12 +219,14 @@ impl Writer {
         resource: &Resource,
         mut object: Manifest,
     ) -> Result<Written, Stop> {
+        let proxy = &self.cluster.proxy;
         let mut written = Written::new(Fate::BringBack, "");
-        if let Some(uid) = volumes::living_claim(&self.proxy, &object).await? {
-            object.bind_to(&uid)?;
+        let living_claim = volumes::living_claim(proxy, &object).await?;
+        if let Some(uid) = &living_claim {
+            object.bind_to(uid)?;
         }
         if let Some(volume) = object.claim_volume().filter(|it| !self.new_volumes.contains(it)) {
-            match volumes::reserve(&self.proxy, &object, &volume, self.query()).await? {
+            match volumes::reserve(proxy, &object, &volume, &self.query(self.is_dry)).await? {
                 Rebinding::Needless => {}
                 Rebinding::Gone => written.note = format!("its volume {volume} does not exist"),
                 Rebinding::Reserved(manifest) => {
@@ -160,15 +243,23 @@ impl Writer {
         if has_stand_in {
             sent.move_to(STAND_IN_NAMESPACE)?;
         }
-        let path = resource.collection(&sent) + self.query();
-        let mut reply = self.proxy.call(Method::POST, &path, sent.encode()).await?;
-        if reply.text("/reason") == "AlreadyExists" {
-            // Controllers fill a new namespace at once, with its default service account for one.
-            if !is_in_new_namespace || object.class() == Kind::Claim {
-                return self.change_back(resource, sent, None).await;
+        let is_checked = !self.may_erase_volumes && !has_stand_in && erasure::sets_replicas(&sent);
+        let mut reply = self.create(resource, &sent, self.is_dry || is_checked).await?;
+        if is_checked && reply.status.is_success() {
+            erasure::check(proxy, &sent, &reply.body, None).await?;
+            reply = self.create(resource, &sent, self.is_dry).await?;
+        }
+        // A quota or an allocator may refuse a second object before its name is found to be taken.
+        if !reply.status.is_success() {
+            let present = proxy.get(&object_path(resource, &sent)).await?;
+            if present.status.is_success() {
+                // Controllers fill a new namespace at once, as with its default service account.
+                let is_placeholder = is_in_new_namespace && sent.class() == Kind::Passive;
+                if !is_placeholder && !has_stand_in {
+                    return self.meet(resource, sent, &present).await;
+                }
+                reply = self.replace(resource, sent, &present, self.is_dry).await?;
             }
-            let present = self.proxy.get(&object_path(resource, &sent)).await?;
-            reply = self.replace(resource, sent, version_of(&present), self.query()).await?;
         }
         // The stand-in has other policies, and a dry run has made no account and no definition.
         let may_lack_account = self.is_dry && self.has_new_accounts && object.class() == Kind::Pod;
@@ -180,15 +271,16 @@ impl Writer {
             if has_stand_in {
                 answered.move_to(&namespace)?;
             }
-            if let Some(uid) = volumes::living_claim(&self.proxy, &object).await? {
-                answered.bind_to(&uid)?;
+            if let Some(uid) = &living_claim {
+                answered.bind_to(uid)?;
             }
             written.objects.extend(answered.to_json());
             self.note_created(resource, &object, &reply, &mut written).await?;
+            written.note = self.with_warnings(written.note, &reply);
             return Ok(written);
         }
         if !is_in_doubt {
-            written = Written::new(Fate::Refused, reply.message());
+            written = Written::new(Fate::Refused, reason(&reply));
         } else if resource.is_new {
             written = Written::new(Fate::Unchecked, "its definition returns first");
         } else {
@@ -197,6 +289,41 @@ impl Writer {
         }
         written.objects.extend(object.to_json().filter(|_| is_in_doubt));
         Ok(written)
+    }
+
+    /// Decides on an object that was to be created, and whose name is taken.
+    async fn meet(
+        &self,
+        resource: &Resource,
+        object: Manifest,
+        reply: &Reply,
+    ) -> Result<Written, Stop> {
+        let present = reply.object()?;
+        if present.is_terminating() {
+            let why = "its deletion is not finished: wait until it is gone, or end what its \
+                       finalizers wait for";
+            return Err(why.to_owned().into());
+        }
+        let resumed = Written { state: State::Written, ..Written::new(Fate::Unchanged, "") };
+        if let Some(volume) = object.claim_volume() {
+            if present.claim_volume().as_ref() == Some(&volume) {
+                return Ok(resumed);
+            }
+            return Err(format!(
+                "it was created anew, without its volume {volume}: stop its workload, give the new \
+                 volume the reclaim policy Retain, and delete the new claim"
+            )
+            .into());
+        }
+        // An earlier attempt has created it, and its controller may have changed it since.
+        if present.is_unfinished_copy_of(&object) && object.class() != Kind::Passive {
+            return Ok(resumed);
+        }
+        if present.is_remake_of(&object) {
+            return Ok(Written::new(Fate::Skip, "its controller has made it anew"));
+        }
+        let written = self.change_back(resource, object, reply, None).await?;
+        Ok(if written.fate == Fate::Unchanged { resumed } else { written })
     }
 
     /// Prepares for the objects that depend on a new one.
@@ -214,9 +341,9 @@ impl Writer {
             self.new_volumes.insert(object.name());
             written.note = "only the object returns: check that its storage still exists".into();
         } else if object.class() == Kind::Definition {
-            self.resources.define(&created.body);
+            self.cluster.resources.define(&created.body);
             if !self.is_dry {
-                await_established(&self.proxy, &object_path(resource, object)).await?;
+                await_established(&self.cluster.proxy, &object_path(resource, object)).await?;
             }
         }
         Ok(())
@@ -227,49 +354,97 @@ impl Writer {
         &self,
         resource: &Resource,
         object: Manifest,
+        reply: &Reply,
         shown: Option<&str>,
     ) -> Result<Written, Stop> {
-        let present = succeeded(self.proxy.get(&object_path(resource, &object)).await?)?;
-        let version = version_of(&present);
+        let present = reply.object()?;
         // Stored values also differ in their metadata, and in a status that kube-apiserver keeps.
-        let tried = self.replace(resource, object.clone(), version, DRY_RUN).await?;
-        if tried.status.is_success() && tried.object()?.to_json() == present.object()?.to_json() {
-            return Ok(Written::new(Fate::Unchanged, ""));
+        let tried = self.replace(resource, object.clone(), reply, true).await?;
+        if tried.status.is_success() && tried.object()?.to_json() == present.to_json() {
+            let is_link_due = present.is_unfinished_copy_of(&object)
+                || present.owners().iter().any(|it| self.returning.contains(&it.uid));
+            if is_link_due && shown.is_some() {
+                return Ok(Written::to_link());
+            }
+            // An earlier attempt may have replaced it.
+            let state = if self.is_dry { State::Done } else { State::Written };
+            return Ok(Written { state, ..Written::new(Fate::Unchanged, "") });
         }
-        if shown != Some(version) {
+        if shown != Some(reply.version()) {
             let how = if shown.is_some() { "changed" } else { "created" };
             return Err(format!(
                 "it was {how} after the preview: preview it again, without --only-deleted"
             )
             .into());
         }
-        let reply =
-            if self.is_dry { tried } else { self.replace(resource, object, version, "").await? };
-        let objects = vec![succeeded(reply)?.as_replacement(version)?];
-        Ok(Written { objects, ..Written::new(Fate::ChangeBack, "") })
+        if !tried.status.is_success() {
+            return Err(reason(&tried).into());
+        }
+        if !self.may_erase_volumes {
+            erasure::check(&self.cluster.proxy, &object, &tried.body, Some(&reply.body)).await?;
+        }
+        let replaced =
+            if self.is_dry { tried } else { self.replace(resource, object, reply, false).await? };
+        let note = self.with_warnings(String::new(), &replaced);
+        let objects = vec![replaced.succeeded()?.as_replacement(reply.version())?];
+        Ok(Written { objects, ..Written::new(Fate::ChangeBack, note) })
     }
 
+    /// The object keeps the owners that it has now.
     async fn replace(
         &self,
         resource: &Resource,
         mut object: Manifest,
-        version: &str,
-        query: &str,
+        present: &Reply,
+        is_dry: bool,
     ) -> Result<Reply, Stop> {
-        object.expect_version(version)?;
-        let path = object_path(resource, &object) + query;
-        Ok(self.proxy.call(Method::PUT, &path, object.encode()).await?)
+        object.expect_version(present.version())?;
+        object.set_owners(present.object()?.owners())?;
+        let path = object_path(resource, &object) + &self.query(is_dry);
+        Ok(self.cluster.proxy.call(Method::PUT, &path, object.encode()).await?)
+    }
+
+    /// Without strict validation, only kube-apiserver's warnings name a dropped field.
+    fn with_warnings(&self, note: String, reply: &Reply) -> String {
+        let warnings = reply.warnings.iter().filter(|_| !self.is_strict).cloned();
+        let parts = [note].into_iter().chain(warnings).filter(|it| !it.is_empty());
+        parts.collect::<Vec<_>>().join("; ")
+    }
+}
+
+fn refusal(stop: Stop) -> Result<Written, CliError> {
+    match stop {
+        Stop::Refused(why) => Ok(Written::new(Fate::Refused, why)),
+        Stop::Failed(error) => Err(error),
+    }
+}
+
+/// Why kube-apiserver has refused a write, and a way out where its status shows one.
+fn reason(reply: &Reply) -> String {
+    let way_out = if reply.status == StatusCode::BAD_REQUEST {
+        "; for an unknown field, add it to the definition, or save the object without it by \
+         --manifests"
+    } else if reply.status.is_server_error() {
+        "; if a webhook's server is gone, bring that back first, or delete the webhook's \
+         configuration and undo that too"
+    } else {
+        ""
+    };
+    reply.message() + way_out
+}
+
+fn unserved(object: &Manifest) -> String {
+    let why =
+        format!("kube-apiserver does not serve {} in {}", object.kind(), object.api_version());
+    if object.stage() == Stage::CustomResources {
+        format!("{why}: install its definition with that version")
+    } else if object.owners().is_empty() {
+        format!("{why}: {RAW_UNDO}")
+    } else {
+        format!("{why}: undo its owners' keys and this one without --kubeconfig")
     }
 }
 
 fn object_path(resource: &Resource, object: &Manifest) -> String {
-    format!("{}/{}", resource.collection(object), segment(&object.name()))
-}
-
-fn version_of(object: &Reply) -> &str {
-    object.text("/metadata/resourceVersion")
-}
-
-fn succeeded(reply: Reply) -> Result<Reply, String> {
-    if reply.status.is_success() { Ok(reply) } else { Err(reply.message()) }
+    resource.path(&object.namespace(), &object.name())
 }
