@@ -18,35 +18,67 @@ use serde_json::{Value, json};
 use crate::undo::{Member, assert_has, command_of};
 
 const KUBECTL: &str = "#!/bin/sh\nln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
-const KINDS: [(&str, &str); 5] = [
-    ("Database", "databases"),
-    ("Namespace", "namespaces"),
-    ("ConfigMap", "configmaps"),
-    ("PersistentVolume", "persistentvolumes"),
-    ("PersistentVolumeClaim", "persistentvolumeclaims"),
+/// Each kind with its resource and its version.
+const KINDS: [(&str, &str, &str); 9] = [
+    ("HorizontalPodAutoscaler", "autoscalers", "autoscaling/v1"),
+    ("Database", "databases", "example.com/v1"),
+    ("StatefulSet", "statefulsets", "apps/v1"),
+    ("Namespace", "namespaces", "v1"),
+    ("ConfigMap", "configmaps", "v1"),
+    ("Secret", "secrets", "v1"),
+    ("Pod", "pods", "v1"),
+    ("PersistentVolume", "persistentvolumes", "v1"),
+    ("PersistentVolumeClaim", "persistentvolumeclaims", "v1"),
 ];
 
-/// The objects by their paths below `/api/v1/`, and the writes that were no dry runs.
+/// The objects by their paths below a version, and the writes that were no dry runs.
 #[derive(Default)]
 struct Api {
     objects: BTreeMap<String, Value>,
     writes: Vec<String>,
+    /// The paths at which no object is created.
+    forbidden: Vec<&'static str>,
+    /// The statuses of the next writes, which have no effect.
+    failures: Vec<u16>,
+    /// What it can decrypt, by `resourceVersion`.
+    decrypted: BTreeMap<String, Value>,
 }
 
 impl Api {
     fn answer(&mut self, method: &str, target: &str, mut body: Value) -> (u16, Value) {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let Some(mut path) = path.strip_prefix("/api/v1/").map(str::to_owned) else {
-            let resources = KINDS.map(|(kind, name)| json!({ "kind": kind, "name": name }));
-            return (200, json!({ "resources": resources }));
+        let Some((_, path)) = path.split_once("/v1/") else {
+            let resource = |(kind, name, _): (&str, &str, &str)| {
+                let is_namespaced = !["Namespace", "PersistentVolume"].contains(&kind);
+                json!({ "kind": kind, "name": name, "namespaced": is_namespaced })
+            };
+            return (200, json!({ "resources": KINDS.map(resource) }));
         };
+        let mut path = path.to_owned();
+        if method == "GET" && path.split('/').count() % 2 == 1 {
+            let listed = self.objects.iter().filter(|(it, _)| it.starts_with(&path));
+            let items = listed.map(|(_, object)| object).chain(self.decrypted.values());
+            return (200, json!({ "items": items.collect::<Vec<_>>() }));
+        }
         if method == "POST" {
             path = format!("{path}/{}", body["metadata"]["name"].as_str().unwrap());
+        }
+        let is_real = method != "GET" && !query.contains("dryRun=All");
+        if is_real && let Some(status) = self.failures.pop() {
+            return (status, json!({ "message": "try later" }));
         }
         let namespace = body["metadata"]["namespace"].as_str().map(|it| format!("namespaces/{it}"));
         match (method, self.objects.get(&path)) {
             ("POST", Some(_)) => return (409, json!({ "reason": "AlreadyExists" })),
-            ("POST", None) if namespace.is_none_or(|it| self.objects.contains_key(&it)) => {}
+            ("POST", None) if self.forbidden.iter().any(|it| path.ends_with(it)) => {
+                return (403, json!({ "message": "forbidden" }));
+            }
+            ("POST", None) if namespace.is_none_or(|it| self.objects.contains_key(&it)) => {
+                body["metadata"]["uid"] = format!("new {path}").into();
+                if body["spec"] == "managed" {
+                    body["metadata"]["managedFields"] = json!([{ "manager": "quorate-undo" }]);
+                }
+            }
             (_, None) => return (404, json!({ "message": "not found" })),
             ("GET", Some(present)) => return (200, present.clone()),
             (_, Some(present)) => {
@@ -55,17 +87,20 @@ impl Api {
                 if let Some(status) = present.get("status") {
                     body["status"] = status.clone();
                 }
+                body["metadata"]["uid"] = present["metadata"]["uid"].clone();
                 if method == "PATCH" {
-                    assert_eq!(body["spec"]["claimRef"]["uid"], "");
-                    body = present.clone();
-                    body["spec"]["claimRef"]["uid"] = "".into();
+                    let patch = std::mem::replace(&mut body, present.clone());
+                    merge(&mut body, &patch);
                 }
             }
         }
         if body["data"] == "invalid" {
             return (422, json!({ "message": "data is invalid" }));
         }
-        if query != "dryRun=All" {
+        if body["data"] == "unknown" && query.contains("fieldValidation=Strict") {
+            return (400, json!({ "message": "unknown field data" }));
+        }
+        if is_real {
             self.writes.push(format!("{method} {path}"));
             body["metadata"]["resourceVersion"] = "900".into();
             self.objects.insert(path, body.clone());
@@ -86,6 +121,13 @@ impl Api {
         let body = body.to_string();
         write!(stream, "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len())
             .unwrap();
+    }
+}
+
+fn merge(object: &mut Value, patch: &Value) {
+    let Some(fields) = patch.as_object() else { return object.clone_from(patch) };
+    for (name, value) in fields {
+        merge(&mut object[name], value);
     }
 }
 
@@ -127,9 +169,12 @@ impl ControlPlane {
 
     fn put(&self, key: &str, mut object: Value) {
         let parts: Vec<_> = key.split('/').collect();
-        object["apiVersion"] = "v1".into();
-        object["kind"] = KINDS.iter().find(|it| it.1 == parts[0]).unwrap().0.into();
-        object["metadata"]["uid"] = key.into();
+        let (kind, _, version) = *KINDS.iter().find(|it| it.1 == parts[0]).unwrap();
+        object["apiVersion"] = version.into();
+        object["kind"] = kind.into();
+        if object["metadata"]["uid"].is_null() {
+            object["metadata"]["uid"] = key.into();
+        }
         object["metadata"]["name"] = parts[parts.len() - 1].into();
         if let [_, namespace, _] = parts[..] {
             object["metadata"]["namespace"] = namespace.into();
@@ -142,6 +187,10 @@ impl ControlPlane {
     fn delete(&self, key: &str) {
         self.member.ctl(&format!("del /tenant/{key}"));
         self.api.lock().unwrap().objects.remove(&Self::path(key));
+    }
+
+    fn object(&self, key: &str) -> Value {
+        self.api.lock().unwrap().objects[&Self::path(key)].clone()
     }
 
     fn writes(&self) -> Vec<String> {
@@ -163,7 +212,7 @@ fn namespace_returns_by_the_first_command_that_history_prints() {
     let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a", "controller": true }] } });
     let inside = [
         ("configmaps/shop/a", json!({ "data": "1" })),
-        ("configmaps/shop/owned", owned),
+        ("pods/shop/owned", owned),
         ("persistentvolumeclaims/shop/data", json!({ "spec": { "volumeName": "disk" } })),
     ];
     plane.put("persistentvolumes/disk", volume_of("data"));
@@ -247,7 +296,7 @@ fn nothing_is_overwritten_that_the_preview_did_not_show() {
         &["was changed after", "was created after", "Changed back: 1\nRefused: 4"],
     );
     assert_eq!(plane.writes(), ["PUT namespaces/shop/configmaps/back"]);
-    assert_has(&plane.member.refusal(command_of(&shown)), &["deleted\nRefused: 4\nThe undo"]);
+    assert_has(&plane.member.refusal(command_of(&shown)), &["\nRefused: 4\nThe undo"]);
 }
 
 #[test]
@@ -317,7 +366,8 @@ fn every_deleted_claim_returns_once_and_before_a_workload() {
         plane.put(&format!("namespaces/{space}"), json!({}));
         plane.put(&workload, json!({ "data": "old" }));
         for number in 0..3 {
-            let owners = json!([{ "uid": if draw(2) == 0 { workload.as_str() } else { "other" } }]);
+            let uid = if draw(2) == 0 { workload.as_str() } else { "other" };
+            let owners = json!([{ "apiVersion": "v1", "kind": "Pod", "name": "gone", "uid": uid }]);
             plane.put(&claim(number), json!({ "metadata": { "ownerReferences": owners } }));
         }
         let mut to = plane.member.revision();
@@ -350,4 +400,240 @@ fn every_deleted_claim_returns_once_and_before_a_workload() {
         expected.push(write(if is_changed { "PUT" } else { "POST" }, &workload));
         assert_eq!(plane.writes(), expected, "seed {seed}");
     }
+}
+
+fn owned_by_database(mut object: Value) -> Value {
+    let owner = json!({
+        "apiVersion": "example.com/v1",
+        "kind": "Database",
+        "name": "db",
+        "uid": "databases/shop/db",
+        "controller": true,
+    });
+    object["metadata"]["ownerReferences"] = json!([owner]);
+    object
+}
+
+fn owner_of(object: &Value) -> &Value {
+    &object["metadata"]["ownerReferences"][0]["uid"]
+}
+
+const NEW_DATABASE: &str = "new namespaces/shop/databases/db";
+
+/// The second run applies the same plan, or a new one.
+#[test]
+fn refusal_holds_workloads_back_and_a_second_run_links_the_owners() {
+    for has_new_plan in [false, true] {
+        let plane = ControlPlane::start();
+        let managers = json!([{ "manager": "operator" }]);
+        let secret = json!({ "spec": "managed", "metadata": { "managedFields": managers } });
+        let deleted =
+            ["databases/shop/db", "persistentvolumeclaims/shop/data", "statefulsets/shop/db"];
+        for key in deleted {
+            plane.put(key, json!({}));
+        }
+        plane.put("secrets/shop/login", owned_by_database(secret));
+        plane.put("configmaps/shop/survivor", owned_by_database(json!({})));
+        let then = plane.member.revision();
+        for key in deleted.into_iter().chain(["secrets/shop/login"]) {
+            plane.delete(key);
+        }
+        plane.api.lock().unwrap().forbidden = vec!["data"];
+        let saved = plane.preview(then, " --manifests saved");
+        let file = |name| fs::read_to_string(plane.member.home.path().join(name)).unwrap();
+        assert!(
+            !file("saved/create.json").contains("StatefulSet") && saved.contains("held-back.json")
+        );
+        assert!(file("saved/held-back.json").contains("StatefulSet"));
+        let mut shown = plane.preview(then, " --only-deleted");
+        let stopped = plane.member.refusal(command_of(&shown));
+        assert_has(&stopped, &["Held back: 4\nRefused: 1", "--despite-refusals"]);
+        assert_eq!(plane.writes(), ["POST namespaces/shop/secrets/login"]);
+
+        plane.api.lock().unwrap().forbidden.clear();
+        if has_new_plan {
+            plane.put("secrets/shop/login", plane.object("secrets/shop/login"));
+            shown = plane.preview(then, " --only-deleted");
+        }
+        plane.api.lock().unwrap().failures = vec![500, 429];
+        plane.member.ctl(command_of(&shown));
+        let secret = plane.object("secrets/shop/login");
+        assert_eq!(secret["metadata"]["managedFields"], managers);
+        let survivor = plane.object("configmaps/shop/survivor");
+        assert_eq!([owner_of(&secret), owner_of(&survivor)], [NEW_DATABASE; 2]);
+        assert_eq!(plane.writes().last().unwrap(), "POST namespaces/shop/statefulsets/db");
+    }
+}
+
+#[test]
+fn undo_is_incomplete_while_another_object_has_the_name_or_a_field_is_unknown() {
+    let plane = ControlPlane::start();
+    let claim = "persistentvolumeclaims/shop/data";
+    plane.put(claim, json!({ "spec": { "volumeName": "old" } }));
+    plane.put("configmaps/shop/ending", json!({}));
+    plane.put("configmaps/shop/renamed", json!({ "data": "unknown" }));
+    plane.put("secrets/shop/login", json!({ "data": "old" }));
+    plane.put("statefulsets/shop/db", json!({}));
+    plane.member.ctl("put /tenant/widgets/shop/a future");
+    plane.member.ctl("put /other/a/b text");
+    let then = plane.member.revision();
+    plane.put(claim, json!({ "metadata": { "uid": "b" }, "spec": { "volumeName": "empty" } }));
+    plane.put("configmaps/shop/ending", json!({ "metadata": { "deletionTimestamp": "now" } }));
+    plane.put("secrets/shop/login", json!({ "metadata": { "uid": "b" }, "data": "new" }));
+    for key in ["configmaps/shop/renamed", "statefulsets/shop/db", "widgets/shop/a"] {
+        plane.delete(key);
+    }
+    plane.member.ctl("del /other/a/b");
+    let shown =
+        plane.member.ctl(&format!("undo --kubeconfig --all-keys --only-deleted --to {then}"));
+    let notes =
+        ["without its volume old", "is not finished", "unknown field", "encoding is not known"];
+    assert_has(&shown, &notes);
+    assert_has(&shown, &["Refused: 4\nSkip: 1\nKeep: 1\n", "are held back"]);
+    assert_has(&plane.member.refusal(command_of(&shown)), &["Held back: 1\nRefused: 4"]);
+    assert!(plane.writes().is_empty());
+    let insistent = format!("{} --despite-refusals", command_of(&shown));
+    assert_has(&plane.member.refusal(&insistent), &["Brought back: 1\nRefused: 4"]);
+}
+
+#[test]
+fn older_version_that_may_erase_a_volume_is_written_only_if_allowed() {
+    let plane = ControlPlane::start();
+    let set = |replicas: u64| {
+        json!({ "spec": {
+            "replicas": replicas,
+            "volumeClaimTemplates": [{ "metadata": { "name": "data" } }],
+            "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Delete" },
+        } })
+    };
+    let volume = |policy| json!({ "spec": { "persistentVolumeReclaimPolicy": policy } });
+    let keys = ["databases/shop/db", "statefulsets/shop/db"];
+    for key in keys {
+        plane.put(key, set(1));
+    }
+    let then = plane.member.revision();
+    for key in keys {
+        plane.put(key, set(2));
+    }
+    plane.put("persistentvolumes/disk", volume("Delete"));
+    plane.put("persistentvolumeclaims/shop/data-db-1", json!({ "spec": { "volumeName": "disk" } }));
+    let shown = plane.preview(then, "");
+    assert_has(&shown, &["Refused: 2", "ERASES the volume disk", "the claim data-db-1"]);
+    plane.put("persistentvolumes/disk", volume("Retain"));
+    assert_has(&plane.member.refusal(command_of(&shown)), &["Changed back: 1\nRefused: 1"]);
+    assert_eq!(plane.writes(), ["PUT namespaces/shop/databases/db"]);
+    plane.member.ctl(&format!("{} --allow-erasing-volumes", command_of(&shown)));
+    assert_eq!(plane.writes(), ["PUT namespaces/shop/statefulsets/db"]);
+
+    plane.delete("statefulsets/shop/db");
+    let shown = plane.preview(then, " --only-deleted");
+    assert_has(&plane.member.refusal(command_of(&shown)), &["the claim data-db-1"]);
+    assert!(plane.writes().is_empty());
+}
+
+#[test]
+fn encrypted_secret_returns_through_a_raw_undo_that_the_garbage_collector_reverts() {
+    let plane = ControlPlane::start();
+    let put = "put /tenant/secrets/shop/login k8s:enc:kms:v2:k:x";
+    plane.put("databases/shop/db", json!({}));
+    plane.member.ctl(put);
+    let then = plane.member.revision();
+    plane.delete("databases/shop/db");
+    plane.delete("secrets/shop/login");
+    let shown = plane.preview(then, "");
+    plane.member.ctl(&format!("compact {}", plane.member.revision()));
+    let refused = plane.member.refusal(command_of(&shown));
+    assert_has(&refused, &["Brought back: 1\nRefused: 1", "without --kubeconfig"]);
+
+    plane.member.ctl(put);
+    let version = plane.member.revision().to_string();
+    let metadata = json!({ "name": "login", "namespace": "shop", "resourceVersion": version });
+    let secret = owned_by_database(json!({ "metadata": metadata, "data": "sesame" }));
+    let other = json!({ "metadata": { "resourceVersion": "1" } });
+    plane.api.lock().unwrap().decrypted = [(version, secret), (String::new(), other)].into();
+    plane.delete("secrets/shop/login");
+    plane.member.ctl(command_of(&shown));
+    let secret = plane.object("secrets/shop/login");
+    assert_eq!([&secret["data"], owner_of(&secret)], ["sesame", NEW_DATABASE]);
+}
+
+#[test]
+fn helm_release_returns_as_before_its_uninstallation() {
+    let plane = ControlPlane::start();
+    let key = "secrets/shop/sh.helm.release.v1.shop.v1";
+    for status in ["deployed", "uninstalling"] {
+        plane.put(key, json!({ "metadata": { "labels": { "owner": "helm", "status": status } } }));
+    }
+    let then = plane.member.revision();
+    plane.delete(key);
+    plane.member.ctl(command_of(&plane.preview(then, " --only-deleted")));
+    assert_eq!(plane.object(key)["metadata"]["labels"]["status"], "deployed");
+}
+
+#[test]
+fn deleted_object_that_would_shrink_below_newer_claims_is_refused() {
+    let plane = ControlPlane::start();
+    let keys = ["databases/shop/db", "autoscalers/shop/db"];
+    let target = json!({ "kind": "StatefulSet", "name": "db" });
+    for key in keys {
+        plane.put(key, json!({ "spec": { "maxReplicas": 1, "scaleTargetRef": target } }));
+    }
+    let then = plane.member.revision();
+    let set = json!({
+        "replicas": 2,
+        "volumeClaimTemplates": [{ "metadata": { "name": "data" } }],
+        "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Delete" },
+    });
+    plane.put("statefulsets/shop/db", json!({ "spec": set }));
+    plane.put("persistentvolumes/disk", json!({}));
+    plane.put("persistentvolumeclaims/shop/data-db-1", json!({ "spec": { "volumeName": "disk" } }));
+    let later = plane.member.revision();
+    for key in keys {
+        plane.delete(key);
+    }
+    assert_has(&plane.preview(then, " --only-deleted"), &["Refused: 2", "ERASES", "data-db-1"]);
+    assert_has(&plane.preview(later, " --only-deleted"), &["Bring back: 1\nRefused: 1"]);
+}
+
+#[test]
+fn nothing_is_tied_to_a_terminating_claim_or_owner() {
+    let plane = ControlPlane::start();
+    let claim = "persistentvolumeclaims/shop/data";
+    let ending = json!({ "deletionTimestamp": "now" });
+    plane.put(claim, json!({ "metadata": ending, "spec": { "volumeName": "disk" } }));
+    plane.put("databases/shop/db", json!({ "metadata": ending }));
+    plane.put("persistentvolumes/disk", volume_of("data"));
+    plane.put("secrets/shop/login", owned_by_database(json!({})));
+    let then = plane.member.revision();
+    plane.delete("persistentvolumes/disk");
+    plane.delete("secrets/shop/login");
+    let outcome = plane.member.refusal(command_of(&plane.preview(then, " --only-deleted")));
+    assert_has(&outcome, &["its claim is being deleted", "lost its owner, the Database db"]);
+    assert_eq!(plane.writes(), ["POST namespaces/shop/secrets/login"]);
+}
+
+#[test]
+fn objects_that_were_made_anew_count_only_if_nothing_is_lost() {
+    let plane = ControlPlane::start();
+    let claim = "persistentvolumeclaims/shop/data";
+    let owned = ["secrets/shop/login", "statefulsets/shop/db"];
+    plane.put("persistentvolumes/disk", volume_of("data"));
+    plane.put(claim, json!({ "spec": { "volumeName": "disk" } }));
+    for key in owned {
+        plane.put(key, owned_by_database(json!({ "data": "old" })));
+    }
+    let then = plane.member.revision();
+    for key in owned {
+        plane.delete(key);
+    }
+    let mut pending = json!({ "metadata": { "uid": "b" }, "status": { "phase": "Pending" } });
+    pending["spec"]["volumeName"] = "disk".into();
+    plane.put(claim, pending);
+    let shown = plane.preview(then, " --only-deleted --despite-refusals");
+    for key in owned {
+        plane.put(key, owned_by_database(json!({ "metadata": { "uid": "b" }, "data": "new" })));
+    }
+    let outcome = plane.member.refusal(command_of(&shown));
+    assert_has(&outcome, &["Changed back: 1\nRefused: 1\nSkipped: 1", "was created after"]);
+    assert_eq!(plane.writes(), ["PATCH persistentvolumes/disk"]);
 }

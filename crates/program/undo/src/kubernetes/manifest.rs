@@ -32,7 +32,7 @@ const LABELS: Path = (&[2, 1, 11], "/metadata/labels");
 const ANNOTATIONS: Path = (&[2, 1, 12], "/metadata/annotations");
 const OWNERS: Path = (&[2, 1, 13], "/metadata/ownerReferences");
 const MANAGERS: Path = (&[2, 1, 17], "/metadata/managedFields");
-const POD_PHASE: Path = (&[2, 3, 1], "/status/phase");
+const PHASE: Path = (&[2, 3, 1], "/status/phase");
 const SECRET_TYPE: Path = (&[2, 3], "/type");
 const CLAIM_VOLUME: Path = (&[2, 2, 3], "/spec/volumeName");
 const VOLUME_CLAIM_NAMESPACE: Path = (&[2, 2, 4, 2], "/spec/claimRef/namespace");
@@ -140,7 +140,7 @@ impl Manifest {
     /// Why it is not written. Most objects return even if a controller owns them, since that
     /// controller would make an empty claim, or another password.
     pub fn skip(&self) -> Option<Skip> {
-        let is_finished = ["Succeeded", "Failed"].contains(&self.body.text(POD_PHASE).as_str());
+        let is_finished = ["Succeeded", "Failed"].contains(&self.body.text(PHASE).as_str());
         let is_token = self.body.text(SECRET_TYPE) == "kubernetes.io/service-account-token";
         let is_controlled = self.owners.iter().any(Owner::is_controller);
         let is_part_of_pod = self.former.kind == Kind::Other
@@ -148,10 +148,16 @@ impl Manifest {
             && self.owners.iter().all(Owner::is_pod);
         let has_derived_addresses = self.has_manager("kube-controller-manager")
             || self.body.label("endpoints.kubernetes.io/managed-by") == "endpoint-controller";
+        let is_allocated =
+            self.body.label("ipaddress.kubernetes.io/managed-by") == "ipallocator.k8s.io";
+        let is_registered =
+            !self.body.label("kube-aggregator.kubernetes.io/automanaged").is_empty();
         match (self.group().as_str(), self.kind().as_str()) {
             ("coordination.k8s.io", "Lease") => Some(Skip::Lock),
-            // kube-apiserver itself records the addresses and ports of Services in these.
-            ("networking.k8s.io", "IPAddress") | ("", "RangeAllocation") => Some(Skip::Derived),
+            // kube-apiserver itself records the addresses of Services, and its own groups.
+            ("", "RangeAllocation") => Some(Skip::Derived),
+            ("networking.k8s.io", "IPAddress") if is_allocated => Some(Skip::Derived),
+            ("apiregistration.k8s.io", _) if is_registered => Some(Skip::Derived),
             ("", "Endpoints") if has_derived_addresses => Some(Skip::Derived),
             ("", "Pod")
             | ("apps", "ReplicaSet" | "ControllerRevision")
@@ -311,6 +317,11 @@ impl Manifest {
         (self.former.kind == Kind::Claim && !name.is_empty()).then_some(name)
     }
 
+    /// Whether it is a claim that waits for a volume.
+    pub fn is_pending_claim(&self) -> bool {
+        self.former.kind == Kind::Claim && self.body.text(PHASE) == "Pending"
+    }
+
     /// For a volume, the namespace and the name of its claim.
     pub fn volume_claim(&self) -> Option<(String, String)> {
         let claim = || (self.body.text(VOLUME_CLAIM_NAMESPACE), self.body.text(VOLUME_CLAIM_NAME));
@@ -371,6 +382,10 @@ impl Manifest {
             }
             Body::Json(object) => ("application/json", object.to_string().into_bytes()),
         }
+    }
+
+    pub(super) fn envelope(&self) -> Option<&[u8]> {
+        if let Body::Envelope(bytes) = &self.body { Some(bytes) } else { None }
     }
 
     /// The object for `kubectl`. Only kube-apiserver can convert protobuf.

@@ -7,6 +7,7 @@
 //! kubernetes/apimachinery.
 
 mod definition;
+mod dropped;
 mod erasure;
 mod links;
 mod manifest;

@@ -98,6 +98,24 @@ pub(super) fn items_at<'a>(message: &'a [u8], path: &[u64]) -> Result<Vec<&'a [u
     Ok(items.collect())
 }
 
+/// Whether `other` lacks a field of `message`, at any depth. Bytes that are no message lack none.
+pub(super) fn lacks_field(message: &[u8], other: &[u8], ignored: &[u64], depth: usize) -> bool {
+    let (Ok(own), Ok(others)) = (fields(message), fields(other)) else { return false };
+    own.chunk_by(|one, next| one.0 == next.0).any(|run| {
+        let number = run.first().map_or(0, |(number, _)| *number);
+        let mut counterparts = others.iter().filter(|(it, _)| *it == number);
+        !ignored.contains(&number)
+            && run.iter().any(|(_, wire)| match (*wire, counterparts.next()) {
+                (_, None) | (Wire::Number(1..), Some((_, Wire::Number(0)))) => true,
+                (Wire::Bytes(own), Some((_, Wire::Bytes(other)))) if own != *other => {
+                    other.is_empty()
+                        || (depth < DECODED_DEPTH_MAX && lacks_field(own, other, &[], depth + 1))
+                }
+                (_, Some(_)) => false,
+            })
+    })
+}
+
 /// The message with `items` in place of the field at a path of numbers. All else keeps its bytes.
 pub(super) fn with_items(message: &[u8], path: &[u64], items: &[&[u8]]) -> Result<Vec<u8>, String> {
     let Some((wanted, inner)) = path.split_first() else { return Ok(message.to_vec()) };

@@ -282,6 +282,11 @@ fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
     let token = json!({ "type": "kubernetes.io/service-account-token" });
     let phase = |phase| json!({ "status": { "phase": phase } });
     let marked = json!({ "metadata": { "deletionTimestamp": "now" } });
+    let labelled = |name: &str, value: &str| json!({ "metadata": { "labels": { name: value } } });
+    let allocated = labelled("ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io");
+    let registered = labelled("kube-aggregator.kubernetes.io/automanaged", "true");
+    let of_pod =
+        json!({ "metadata": { "ownerReferences": [{ "apiVersion": "v1", "kind": "Pod" }] } });
     for (version, kind, object, skip) in [
         ("batch/v1", "Job", json!({}), Some(Skip::RunsOnce)),
         ("v1", "Pod", phase("Succeeded"), Some(Skip::RunsOnce)),
@@ -291,7 +296,11 @@ fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
         ("v1", "Secret", json!({}), None),
         ("v1", "Secret", marked, Some(Skip::Terminating)),
         ("coordination.k8s.io/v1", "Lease", json!({}), Some(Skip::Lock)),
-        ("networking.k8s.io/v1", "IPAddress", json!({}), Some(Skip::Derived)),
+        ("networking.k8s.io/v1", "IPAddress", json!({}), None),
+        ("networking.k8s.io/v1", "IPAddress", allocated, Some(Skip::Derived)),
+        ("apiregistration.k8s.io/v1", "APIService", registered, Some(Skip::Derived)),
+        ("cilium.io/v2", "CiliumEndpoint", of_pod.clone(), Some(Skip::Derived)),
+        ("v1", "PersistentVolumeClaim", of_pod, None),
     ] {
         assert_eq!(manifest(version, kind, object).skip(), skip, "{version} {kind}");
     }
@@ -374,4 +383,104 @@ fn replacement_names_its_place_its_version_and_the_present_owners() {
     }
     let service = manifest("apiregistration.k8s.io/v1beta1", "APIService", json!({}));
     assert_eq!(service.api_version(), "apiregistration.k8s.io/v1");
+}
+
+fn owner(kind: &str, name: &str, uid: &str, is_controller: bool) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": kind, "name": name, "uid": uid, "controller": is_controller,
+    })
+}
+
+/// A claim with this UID and these owners, and with one field manager.
+fn owned(uid: &str, owners: &[Value], manager: &str) -> Manifest {
+    let fields = json!({ "f:metadata": { "f:ownerReferences": { r#"k:{"uid":"old"}"#: {} } } });
+    let managers = json!([{ "manager": manager, "fieldsV1": fields }]);
+    let metadata = json!({
+        "name": "data-db-0", "uid": uid, "ownerReferences": owners, "managedFields": managers,
+    });
+    let object =
+        json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata });
+    Manifest::of(object.to_string().as_bytes()).unwrap()
+}
+
+#[test]
+fn only_a_recreated_object_returns_to_owners_and_only_to_living_ones() {
+    let set = |uid| owner("Set", "db", uid, true);
+    let others = [owner("Map", "gone", "gone", false), owner("Pod", "db-0", "pod", false)];
+    let former = owned("a", &[&[set("old")], &others[..]].concat(), "helm");
+    let uids = NewUids::from([("old".into(), "new".into()), ("pod".into(), "pod".into())]);
+    for (present, was_absent, owners, lost) in [
+        (owned("b", &[], "helm"), true, "new", 1),
+        (owned("b", &[], UNDO_MANAGER), false, "new", 1),
+        (owned("b", &[set("new")], UNDO_MANAGER), false, "new", 1),
+        (owned("b", &[owner("Set", "x", "rival", true)], "helm"), true, "rival", 2),
+        (owned("a", &[set("old"), others[0].clone()], "helm"), true, "new", 1),
+        (owned("a", &[set("old"), others[0].clone()], "helm"), false, "new gone", 0),
+        (owned("a", &[], UNDO_MANAGER), false, "", 0),
+        (owned("b", &[], "helm"), false, "", 0),
+    ] {
+        let found = Relink { former: &former, present: &present, was_absent }.owners(&uids);
+        let names: Vec<_> = found.0.iter().map(|it| it.uid.as_str()).collect();
+        assert_eq!((names.join(" ").as_str(), found.1.len()), (owners, lost), "{present:?}");
+    }
+}
+
+#[test]
+fn field_managers_return_with_new_uids_and_without_the_undo() {
+    let former = owned("a", &[], "helm");
+    let uids = NewUids::from([("old".into(), "new".into())]);
+    for (present, count) in [(UNDO_MANAGER, 1), ("helm", 1), ("binder", 2)] {
+        let present = &owned("b", &[], present);
+        let managers = Relink { former: &former, present, was_absent: true }.managers(&uids);
+        assert_eq!((managers.len(), &managers[0]["manager"]), (count, &json!("helm")));
+        assert!(
+            managers[0].to_string().contains("new") && !managers[0].to_string().contains("old")
+        );
+    }
+    let stored = Manifest::of(&fixture("configmap")).unwrap();
+    let entry = &stored.managers()[0];
+    assert!(entry["fieldsV1"]["f:data"].is_object() && entry["time"].is_string(), "{entry}");
+}
+
+#[test]
+fn older_stateful_set_endangers_claims_beyond_its_replicas_or_its_retention() {
+    let set = |start: u64, replicas: u64, scaled: &str, deleted: &str| {
+        json!({ "metadata": { "name": "db" }, "spec": {
+            "replicas": replicas,
+            "ordinals": { "start": start },
+            "volumeClaimTemplates": [{ "metadata": { "name": "data" } }],
+            "persistentVolumeClaimRetentionPolicy": {
+                "whenScaled": scaled, "whenDeleted": deleted,
+            },
+        } })
+    };
+    let deleting = set(0, 2, "Delete", "Delete");
+    let retaining = set(0, 2, "Retain", "Retain");
+    for (older, present, endangered) in [
+        (set(0, 1, "Delete", "Delete"), Some(&deleting), Some("data-db-1")),
+        (set(1, 2, "Delete", "Retain"), None, Some("data-db-0")),
+        (set(0, 2, "Retain", "Delete"), Some(&retaining), Some("data-db-0")),
+        (set(0, 2, "Delete", "Retain"), Some(&retaining), Some("data-db-0")),
+        (set(0, 1, "Retain", "Delete"), Some(&deleting), None),
+        (deleting.clone(), None, None),
+    ] {
+        let claims = ["data-db-other-7", "data-db-0", "data-db-1"].into_iter();
+        assert_eq!(endangered_claim(&older, present, claims), endangered, "{older}");
+    }
+}
+
+#[test]
+fn dropped_field_of_protobuf_is_named_and_confirmed() {
+    let fields =
+        br#"{"f:spec":{"f:containers":{"k:{\"name\":\"a\"}":{"f:gated":{}}}},"f:status":{}}"#;
+    let metadata = field(1, &field(17, &field(7, &field(1, fields))));
+    let pod = |container: &[u8], status: &[u8]| {
+        enveloped(&[metadata.clone(), field(2, &field(2, container)), field(3, status)].concat())
+    };
+    let whole = [field(1, b"a"), field(30, b"on")].concat();
+    let sent = Manifest::of(&pod(&whole, &field(1, b"Running"))).unwrap();
+    let answer = json!({ "spec": { "containers": [{ "name": "a" }] } });
+    assert_eq!(sent.absent_fields(&answer), [".spec.containers[].gated"]);
+    assert!(sent.has_lost_field(&pod(&field(1, b"a"), b""), true));
+    assert!(!sent.has_lost_field(&pod(&whole, b""), true));
 }

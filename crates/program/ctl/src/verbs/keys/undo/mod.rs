@@ -102,7 +102,7 @@ pub(crate) struct UndoArgs {
     /// With --kubeconfig, write workloads and webhooks even if an object before them is refused
     #[arg(long)]
     despite_refusals: bool,
-    /// With --kubeconfig, write older versions even if a controller may erase a volume to match them
+    /// With --kubeconfig, write older versions even if a controller may then erase a volume
     #[arg(long)]
     allow_erasing_volumes: bool,
     /// Undo the changes of all keys

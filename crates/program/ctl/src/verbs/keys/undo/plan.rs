@@ -92,6 +92,9 @@ pub(super) struct Step {
     /// The object exists, and gets only the owners and the field managers that the value has.
     #[prost(bool, tag = "10")]
     pub(super) is_link_only: bool,
+    /// It is a custom resource, and its namespace has claims that are newer than its value.
+    #[prost(bool, tag = "11")]
+    pub(super) has_newer_claims: bool,
 }
 
 impl Step {

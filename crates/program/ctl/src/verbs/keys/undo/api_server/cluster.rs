@@ -135,7 +135,8 @@ impl Cluster {
         };
         let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
         let query = format!(
-            "?resourceVersion={revision}&resourceVersionMatch=Exact&fieldSelector=metadata.name%3D{}",
+            "?resourceVersion={revision}&resourceVersionMatch=Exact\
+             &fieldSelector=metadata.name%3D{}",
             segment(name)
         );
         let listed = self.proxy.get(&(resource.collection(namespace) + &query)).await?;

@@ -43,7 +43,7 @@ impl ControlPlane {
         })
     }
 
-    /// The length of the innermost prefix above `key` that has a control plane, if that is this one.
+    /// The length of the innermost control plane's prefix above `key`, if that is this one's.
     pub(super) async fn prefix_of(
         &mut self,
         store: &Channel,

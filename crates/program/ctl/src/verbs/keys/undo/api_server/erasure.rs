@@ -14,12 +14,13 @@ use super::{
 
 const WAY_OUT: &str = "--allow-erasing-volumes writes it all the same";
 
-/// Whether [`check`] may refuse an object that is absent.
+/// Whether it is a built-in kind that decides on the number of a StatefulSet's pods.
 pub(super) fn sets_replicas(object: &Manifest) -> bool {
     let name = (object.group(), object.kind());
     matches!((&*name.0, &*name.1), ("apps", "StatefulSet") | ("autoscaling", _))
 }
 
+/// Call it for an object that is replaced, that sets replicas, or that predates claims near it.
 /// `tried` is the answer to the dry run of `object`, and `present` what that would replace.
 pub(super) async fn check(
     proxy: &Proxy,
@@ -28,7 +29,7 @@ pub(super) async fn check(
     present: Option<&Value>,
 ) -> Result<(), Stop> {
     let namespace = object.namespace();
-    let danger = if object.stage() == Stage::CustomResources && present.is_some() {
+    let danger = if object.stage() == Stage::CustomResources {
         erasable_volume(proxy, &namespace).await
     } else if !sets_replicas(object) {
         Ok(None)

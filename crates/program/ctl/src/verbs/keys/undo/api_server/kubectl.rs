@@ -148,14 +148,7 @@ impl Proxy {
         const DOING: &str = "call kube-apiserver through kubectl";
         let is_write = method != Method::GET;
         let is_failing = is_write && self.is_failing.load(Ordering::Relaxed);
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, "localhost")
-            .header(header::ACCEPT, "application/json")
-            .header(header::USER_AGENT, UNDO_MANAGER)
-            .header(header::CONTENT_TYPE, media_type)
-            .body(Full::new(Bytes::from(body)))?;
+        let request = request(method, path, (media_type, body), "application/json")?;
         let mut retries = 0;
         let (head, body) = loop {
             let answer = tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request.clone())).await;
@@ -191,6 +184,19 @@ impl Proxy {
         })
     }
 
+    /// The body of the answer in protobuf, after one attempt.
+    pub(super) async fn call_for_protobuf(
+        &self,
+        method: Method,
+        path: &str,
+        body: (&str, Vec<u8>),
+    ) -> Option<Bytes> {
+        let request = request(method, path, body, "application/vnd.kubernetes.protobuf").ok()?;
+        let (head, body) =
+            tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request)).await.ok()?.ok()?;
+        head.status.is_success().then_some(body)
+    }
+
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<(Parts, Bytes)> {
         let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
         let (mut sender, connection) = http1::handshake(stream).await?;
@@ -199,6 +205,22 @@ impl Proxy {
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
         Ok((head, body.map_err(|error| anyhow!(error))?.to_bytes()))
     }
+}
+
+fn request(
+    method: Method,
+    path: &str,
+    (media_type, body): (&str, Vec<u8>),
+    accepted: &str,
+) -> Result<Request<Full<Bytes>>> {
+    let request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header(header::HOST, "localhost")
+        .header(header::ACCEPT, accepted)
+        .header(header::USER_AGENT, UNDO_MANAGER)
+        .header(header::CONTENT_TYPE, media_type);
+    Ok(request.body(Full::new(Bytes::from(body)))?)
 }
 
 /// The pause before a call is repeated; `None` if its answer is final.

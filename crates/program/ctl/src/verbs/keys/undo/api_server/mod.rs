@@ -2,7 +2,7 @@
 //!
 //! The old objects come from the store's history or a backup, and go into a plan. A [`run`] has the
 //! [`writer`] send the plan through [`kubectl`]: as dry runs for the preview, and for real once it
-//! is confirmed. Validation, admission, allocation and storage versions are kube-apiserver's matter.
+//! is confirmed. kube-apiserver validates, admits, allocates and chooses storage versions.
 //!
 //! Left out: deletions. An object that was created since stays.
 
@@ -31,9 +31,9 @@ use self::{
 use super::{UndoArgs, past::Past, plan::Plan, scope::Scope};
 use crate::{args::coded, client::session::Session};
 
-const HELD: &str = "custom resources, workloads and webhooks are held back while an earlier object \
-    is refused, since a controller might start without it, or make an empty one in its place. Remove \
-    the cause of each refusal, or add --despite-refusals to write them all the same";
+const HELD: &str = "custom resources, workloads and webhooks are held back while an earlier \
+    object is refused, since a controller might start without it, or make an empty one in its \
+    place. Remove the cause of each refusal, or add --despite-refusals to write them all the same";
 
 /// Returns what would be written, and its plan unless that is empty or manifests are saved.
 pub(super) async fn preview(
@@ -54,7 +54,9 @@ pub(super) async fn preview(
     let mut plan = Plan::open(file.path())?;
     let run = Run::of(Writer::new(cluster, args, true), Mode::Preview, &mut plan, &mut report);
     if run.await?.send(manifests.as_ref()).await? && !args.despite_refusals {
-        report.warn(HELD.to_owned());
+        let saved =
+            if manifests.is_some() { ". Their manifests are in held-back.json" } else { "" };
+        report.warn(format!("{HELD}{saved}"));
     }
     if let Some(manifests) = manifests {
         report.offer_manifests(&manifests.finish(args.kubeconfig_file())?);

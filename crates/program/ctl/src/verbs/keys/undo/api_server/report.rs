@@ -16,9 +16,6 @@ use crate::{
     },
 };
 
-/// The objects that a write lists for each fate, other than a refusal.
-const NOTES_LISTED_MAX: u64 = 100;
-
 /// What becomes of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -105,7 +102,11 @@ impl Report {
 
     /// It lists only the objects that have a note.
     pub(super) fn of_writes() -> Self {
-        Self { nothing: "Nothing was written.", listed_max: NOTES_LISTED_MAX, ..Self::default() }
+        Self {
+            nothing: "Nothing was written.",
+            listed_max: UNDO_LISTED_KEYS_MAX.into(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn add(&mut self, key: &[u8], fate: Fate, note: &str) {

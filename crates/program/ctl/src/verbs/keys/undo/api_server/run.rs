@@ -11,7 +11,7 @@ use quorate_undo::schedule::{Mode, Schedule, State, Task};
 use super::{
     manifests::Manifests,
     report::{Fate, Report},
-    writer::{Writer, Written},
+    writer::{Writer, Written, joined},
 };
 use crate::{args::coded, verbs::keys::undo::plan::Plan};
 
@@ -86,8 +86,7 @@ impl<'a> Run<'a> {
             Some((fate, first)) if task == Task::Link(index) => {
                 let mut linked = self.writer.link(&entry.step, *fate).await?;
                 if linked.state == State::Done {
-                    let notes = [first.as_str(), &linked.note].into_iter();
-                    linked.note = notes.filter(|it| !it.is_empty()).collect::<Vec<_>>().join("; ");
+                    linked.note = joined([first.clone(), linked.note]);
                 }
                 linked
             }

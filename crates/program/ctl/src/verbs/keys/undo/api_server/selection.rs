@@ -7,7 +7,10 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
-use quorate_undo::kubernetes::{Kind, Manifest, Object, Skip};
+use quorate_undo::{
+    kubernetes::{Kind, Manifest, Object, Skip},
+    schedule::Stage,
+};
 use tempfile::NamedTempFile;
 
 use super::{
@@ -27,7 +30,7 @@ use crate::{
     },
 };
 
-const LOCK: &str = "it is a lock";
+const LOCK: &str = "it is a lock, which its holder takes anew";
 
 struct Selection<'a> {
     cluster: &'a mut Cluster,
@@ -37,6 +40,8 @@ struct Selection<'a> {
     report: &'a mut Report,
     /// The prefixes whose deleted keys return too, each with the revision to take them from.
     companions: BTreeSet<(Vec<u8>, i64)>,
+    /// The answers of [`Self::has_newer_keys`].
+    newer_keys: BTreeMap<(Vec<u8>, i64), bool>,
     /// The former UIDs of the objects that the plan creates.
     returning: BTreeSet<String>,
     /// The present objects that have owners and no step, each with those owners' UIDs.
@@ -65,6 +70,7 @@ pub(super) async fn make_plan(
         plan,
         report,
         companions: BTreeSet::new(),
+        newer_keys: BTreeMap::new(),
         returning: BTreeSet::new(),
         dependents: BTreeMap::new(),
     };
@@ -118,17 +124,18 @@ impl Selection<'_> {
             }
             return self.add_unreadable(&then, now.as_ref()).await;
         };
-        let Some(now) = now else { return Ok(self.add(&then, &object, None, revision)?) };
+        let Some(now) = now else { return self.add(&then, &object, None, revision).await };
         let readable = self.cluster.readable(&now, self.past.header.revision).await?;
         let present = Manifest::of(&readable.value).ok();
         let is_left_alone = only_deleted || reason_to_skip(&object, true).is_some();
         if let Some(present) = present.as_ref().filter(|_| object.skip().is_none()) {
             let is_newer = present.uid() != object.uid();
             let volume = object.claim_volume();
-            let has_lost_volume = is_newer && volume.is_some() && present.claim_volume() != volume;
-            // The old object is gone or going. Its return is refused until its name is free.
+            let lacks_volume = present.claim_volume() != volume || present.is_pending_claim();
+            let has_lost_volume = is_newer && volume.is_some() && lacks_volume;
+            // The old object is gone or going. The writer decides on the one that has its name.
             if present.is_terminating() || has_lost_volume {
-                return Ok(self.add(&then, &object, None, revision)?);
+                return self.add(&then, &object, None, revision).await;
             }
             if is_left_alone && present.is_unfinished_copy_of(&object) {
                 return Ok(self.add_link(&then, &now)?);
@@ -152,7 +159,7 @@ impl Selection<'_> {
             self.report.add(&then.key, Fate::Skip, why);
             return Ok(());
         }
-        Ok(self.add(&then, &object, Some(&now), revision)?)
+        self.add(&then, &object, Some(&now), revision).await
     }
 
     /// The last version before its deletion began, made readable, and a revision that had it.
@@ -186,25 +193,49 @@ impl Selection<'_> {
     }
 
     /// Plans the write of an object as it was at `revision`, unless it is skipped.
-    fn add(
+    async fn add(
         &mut self,
         then: &KeyValue,
         object: &Manifest,
         now: Option<&KeyValue>,
         revision: i64,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), CliError> {
         if let Some(why) = reason_to_skip(object, now.is_some()) {
-            if now.is_some() || matches!(object.skip(), Some(Skip::Derived | Skip::Lock)) {
+            if now.is_some() || object.skip() == Some(Skip::Derived) {
                 self.report.add(&then.key, Fate::Skip, why);
             } else {
                 self.report.add_omission(&then.key, Fate::Skip, why);
             }
             return Ok(());
         }
-        self.companions.extend(object.companions(&then.key).map(|prefix| (prefix, revision)));
+        let mut step = step_of(then).over(now);
+        if let Some(prefix) = object.companions(&then.key) {
+            if object.stage() == Stage::CustomResources {
+                step.has_newer_claims = self.has_newer_keys(prefix.clone(), revision).await?;
+            }
+            self.companions.insert((prefix, revision));
+        }
         self.returning.extend(now.is_none().then(|| object.uid().to_owned()));
         self.dependents.remove(&*then.key);
-        self.plan.add(&step_of(then).over(now))
+        Ok(self.plan.add(&step)?)
+    }
+
+    /// Whether a key with `prefix` exists that did not at `revision`.
+    async fn has_newer_keys(&mut self, prefix: Vec<u8>, revision: i64) -> Result<bool, CliError> {
+        let (key, range_end) = prefix_range(&prefix);
+        let asked = (prefix, revision);
+        if let Some(known) = self.newer_keys.get(&asked) {
+            return Ok(*known);
+        }
+        let range = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
+        let mut old = self.past.scan_at(range.clone(), revision)?;
+        let mut present = self.present(range);
+        let mut is_found = false;
+        while let Some((_, then, _)) = next_of_both(&mut old, &mut present, false).await? {
+            is_found |= then.is_none();
+        }
+        self.newer_keys.insert(asked, is_found);
+        Ok(is_found)
     }
 
     /// A value that cannot be sent stays in the plan, which may be its last copy.

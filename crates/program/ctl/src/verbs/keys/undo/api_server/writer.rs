@@ -188,7 +188,7 @@ impl Writer {
             return Ok(Written::new(fate, why));
         }
         if step.creates() {
-            return self.bring_back(resource, object).await;
+            return self.bring_back(resource, object, step.has_newer_claims).await;
         }
         let now = read(&self.cluster.store, step.key.to_vec()).await?.unwrap_or_default();
         if step.is_revision_reused(&now) {
@@ -218,6 +218,7 @@ impl Writer {
         &mut self,
         resource: &Resource,
         mut object: Manifest,
+        has_newer_claims: bool,
     ) -> Result<Written, Stop> {
         let proxy = &self.cluster.proxy;
         let mut written = Written::new(Fate::BringBack, "");
@@ -228,7 +229,9 @@ impl Writer {
         if let Some(volume) = object.claim_volume().filter(|it| !self.new_volumes.contains(it)) {
             match volumes::reserve(proxy, &object, &volume, &self.query(self.is_dry)).await? {
                 Rebinding::Needless => {}
-                Rebinding::Gone => written.note = format!("its volume {volume} does not exist"),
+                Rebinding::Gone => {
+                    written.note = format!("its volume {volume} does not exist: undo that too")
+                }
                 Rebinding::Reserved(manifest) => {
                     written.note = format!("it is bound to its volume {volume} again");
                     written.objects.push(manifest);
@@ -243,7 +246,8 @@ impl Writer {
         if has_stand_in {
             sent.move_to(STAND_IN_NAMESPACE)?;
         }
-        let is_checked = !self.may_erase_volumes && !has_stand_in && erasure::sets_replicas(&sent);
+        let may_shrink = has_newer_claims || erasure::sets_replicas(&sent);
+        let is_checked = may_shrink && !self.may_erase_volumes && !has_stand_in;
         let mut reply = self.create(resource, &sent, self.is_dry || is_checked).await?;
         if is_checked && reply.status.is_success() {
             erasure::check(proxy, &sent, &reply.body, None).await?;
@@ -256,9 +260,14 @@ impl Writer {
                 // Controllers fill a new namespace at once, as with its default service account.
                 let is_placeholder = is_in_new_namespace && sent.class() == Kind::Passive;
                 if !is_placeholder && !has_stand_in {
-                    return self.meet(resource, sent, &present).await;
+                    let met = self.meet(resource, sent, &present).await?;
+                    // A claim that was created anew has got its old volume.
+                    if met.fate == Fate::Unchanged && !written.objects.is_empty() {
+                        return Ok(Written { fate: Fate::ChangeBack, ..written });
+                    }
+                    return Ok(met);
                 }
-                reply = self.replace(resource, sent, &present, self.is_dry).await?;
+                reply = self.replace(resource, sent.clone(), &present, self.is_dry).await?;
             }
         }
         // The stand-in has other policies, and a dry run has made no account and no definition.
@@ -276,7 +285,8 @@ impl Writer {
             }
             written.objects.extend(answered.to_json());
             self.note_created(resource, &object, &reply, &mut written).await?;
-            written.note = self.with_warnings(written.note, &reply);
+            let dropped = self.dropped_fields(resource, &sent, Method::POST, &reply).await;
+            written.note = joined([written.note, dropped]);
             return Ok(written);
         }
         if !is_in_doubt {
@@ -368,7 +378,8 @@ impl Writer {
             }
             // An earlier attempt may have replaced it.
             let state = if self.is_dry { State::Done } else { State::Written };
-            return Ok(Written { state, ..Written::new(Fate::Unchanged, "") });
+            let dropped = self.dropped_fields(resource, &object, Method::PUT, &tried).await;
+            return Ok(Written { state, ..Written::new(Fate::Unchanged, dropped) });
         }
         if shown != Some(reply.version()) {
             let how = if shown.is_some() { "changed" } else { "created" };
@@ -383,10 +394,14 @@ impl Writer {
         if !self.may_erase_volumes {
             erasure::check(&self.cluster.proxy, &object, &tried.body, Some(&reply.body)).await?;
         }
-        let replaced =
-            if self.is_dry { tried } else { self.replace(resource, object, reply, false).await? };
-        let note = self.with_warnings(String::new(), &replaced);
-        let objects = vec![replaced.succeeded()?.as_replacement(reply.version())?];
+        let replaced = if self.is_dry {
+            tried
+        } else {
+            self.replace(resource, object.clone(), reply, false).await?
+        };
+        let replaced = replaced.succeeded()?;
+        let note = self.dropped_fields(resource, &object, Method::PUT, &replaced).await;
+        let objects = vec![replaced.as_replacement(reply.version())?];
         Ok(Written { objects, ..Written::new(Fate::ChangeBack, note) })
     }
 
@@ -404,12 +419,39 @@ impl Writer {
         Ok(self.cluster.proxy.call(Method::PUT, &path, object.encode()).await?)
     }
 
-    /// Without strict validation, only kube-apiserver's warnings name a dropped field.
-    fn with_warnings(&self, note: String, reply: &Reply) -> String {
+    /// A note on the fields that kube-apiserver has dropped from `sent`; empty for none.
+    async fn dropped_fields(
+        &self,
+        resource: &Resource,
+        sent: &Manifest,
+        method: Method,
+        reply: &Reply,
+    ) -> String {
+        // Without strict validation, the warnings name those of JSON.
         let warnings = reply.warnings.iter().filter(|_| !self.is_strict).cloned();
-        let parts = [note].into_iter().chain(warnings).filter(|it| !it.is_empty());
-        parts.collect::<Vec<_>>().join("; ")
+        let absent = sent.absent_fields(&reply.body);
+        if absent.is_empty() {
+            return joined(warnings);
+        }
+        let own = object_path(resource, sent);
+        let (method, path, body) = if !self.is_dry {
+            (Method::GET, own, ("application/json", Vec::new()))
+        } else if method == Method::POST {
+            (method, resource.collection(&sent.namespace()) + &self.query(true), sent.encode())
+        } else {
+            (method, own + &self.query(true), sent.encode())
+        };
+        let answer = self.cluster.proxy.call_for_protobuf(method, &path, body).await;
+        let has_status = reply.body.get("status").is_some();
+        let is_lost = answer.is_some_and(|it| sent.has_lost_field(&it, has_status));
+        let note = is_lost.then(|| format!("kube-apiserver DROPS {}", absent.join(", ")));
+        joined(warnings.chain(note))
     }
+}
+
+/// Several notes as one.
+pub(super) fn joined(notes: impl IntoIterator<Item = String>) -> String {
+    notes.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
 fn refusal(stop: Stop) -> Result<Written, CliError> {
