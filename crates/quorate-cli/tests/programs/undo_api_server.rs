@@ -637,3 +637,17 @@ fn objects_that_were_made_anew_count_only_if_nothing_is_lost() {
     assert_has(&outcome, &["Changed back: 1\nRefused: 1\nSkipped: 1", "was created after"]);
     assert_eq!(plane.writes(), ["PATCH persistentvolumes/disk"]);
 }
+
+#[test]
+fn volume_stays_bound_to_a_claim_that_has_returned_meanwhile() {
+    let plane = ControlPlane::start();
+    let claim = "persistentvolumeclaims/shop/data";
+    plane.put("persistentvolumes/disk", volume_of("data"));
+    plane.put(claim, json!({ "spec": { "volumeName": "disk" } }));
+    let then = plane.member.revision();
+    plane.delete(claim);
+    let shown = plane.preview(then, " --only-deleted");
+    plane.put(claim, json!({ "metadata": { "uid": "old" }, "spec": { "volumeName": "disk" } }));
+    assert_has(&plane.member.ctl(command_of(&shown)), &["Already as they were: 1"]);
+    assert!(plane.writes().is_empty());
+}
