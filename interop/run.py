@@ -38,7 +38,7 @@ Jobs, all by default:
   standby        a standby follows etcd under the differential job's requests, kills, alarms, a full disk and a promotion, and harms no member
   takeover       a standby takes over by force, and by --seed from etcd or Quorate under the Go client, or below kube-apiserver; --takeover-all: each, killed at every step
   kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event;
-                 deleted ConfigMaps return by `ctl undo`, and an open watch sees it
+                 deleted ConfigMaps return by `ctl undo`, and an open watch sees it; so do an object of every kind, and an uninstalled Helm release
   tenants        two kube-apiservers share a cluster: one fills its quota, rewrites, floods and lets its leases expire; no call of the other fails
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   life           with --clean-root: hosts with systemd and sshd are set up, and then grown, shrunk, replaced, rotated, upgraded and restored, as --seed draws
@@ -373,6 +373,8 @@ def job_kubelets(options):
                 "-nodes", options.nodes, "-rate", options.renewals]
         yield "kubelets", subprocess.run([str(part) for part in line], timeout=3000).returncode == 0
     yield "kubelets/undo", passes(undo.check, options.binary, etcdctl())
+    for accident in ("kinds", "uninstall"):
+        yield f"kubelets/undo-{accident}", passes(undo.check_accident, accident, options.binary)
 
 
 def job_tenants(options: argparse.Namespace) -> Iterator[tuple[str, bool]]:

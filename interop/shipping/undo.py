@@ -189,14 +189,24 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
 
 
 def check(binary: Path, etcdctl: Path) -> None:
-    """Tells the story in namespaces of its own, whose end takes every process and address with it."""
+    run_apart(__name__, binary, etcdctl)
+
+
+def check_accident(name: str, binary: Path) -> None:
+    """Runs a module of `accidents`."""
+    need("conda-forge's kubernetes-helm", "helm")
+    run_apart(f"{__package__}.accidents.{name}", binary)
+
+
+def run_apart(module: str, *arguments: Path) -> None:
+    """Runs a module in namespaces of its own, whose end takes every process and address with it. Its last argument is its directory."""
     need("conda-forge's kubernetes-server", "kube-apiserver", "kube-controller-manager")
     need("conda-forge's kubernetes-client", "kubectl")
     need("Debian's iproute2", "ip")
     assert os.geteuid() == 0, "a network of its own needs root"
     with scratch("quorate-undo-") as home:
         apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-        subprocess.run([*apart, sys.executable, "-m", __name__, binary, etcdctl, home], cwd=Path(__file__).parents[1], check=True)
+        subprocess.run([*apart, sys.executable, "-m", module, *arguments, home], cwd=Path(__file__).parents[1], check=True)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,6 @@
+image: example.com/db:1
+mode: slow
+obsolete: false
+webhook:
+  port: 443
+  authority: ""
