@@ -144,5 +144,8 @@ mod undo;
 #[path = "programs/undo_api_server.rs"]
 mod undo_api_server;
 #[cfg(test)]
+#[path = "programs/undo_control_plane.rs"]
+mod undo_control_plane;
+#[cfg(test)]
 #[path = "programs/watchers.rs"]
 mod watchers;

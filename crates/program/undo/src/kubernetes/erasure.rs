@@ -1,13 +1,13 @@
-//! Finds the claims that a StatefulSet's controller would delete to match an older version.
+//! Finds the claims that a `StatefulSet`'s controller would delete to match an older version.
 //!
-//! Source: "PersistentVolumeClaim retention" in Kubernetes' documentation of StatefulSets.
+//! Source: `StatefulSetPersistentVolumeClaimRetentionPolicy` in `apps/v1` of kubernetes/api.
 
 use serde_json::Value;
 
 const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
 const WHEN_DELETED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted";
 
-/// The first of a namespace's `claims` that the StatefulSet `older` would put at risk: it has no
+/// The first of a namespace's `claims` that the `StatefulSet` `older` would put at risk: it has no
 /// replica for the claim and deletes such claims, or it ends a retention that `present` has.
 pub fn endangered_claim<'c>(
     older: &Value,

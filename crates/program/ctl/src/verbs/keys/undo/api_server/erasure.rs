@@ -14,7 +14,7 @@ use super::{
 
 const WAY_OUT: &str = "--allow-erasing-volumes writes it all the same";
 
-/// Whether it is a built-in kind that decides on the number of a StatefulSet's pods.
+/// Whether it is a built-in kind that decides on the number of a `StatefulSet`'s pods.
 pub(super) fn sets_replicas(object: &Manifest) -> bool {
     let name = (object.group(), object.kind());
     matches!((&*name.0, &*name.1), ("apps", "StatefulSet") | ("autoscaling", _))
