@@ -87,8 +87,8 @@ pub(super) fn possible_roots(name: &[u8], is_prefix: bool) -> Vec<String> {
 }
 
 /// The deletions among `changes`, the latest first, without those of locks, events and expired
-/// keys. `marks` has, with values, the changes in [`NAMESPACES`] of the [`possible_roots`] and those
-/// of Helm's records. Both have the latest change of a key, and of a release, first.
+/// keys. `marks` has, with values, the changes in [`NAMESPACES`] of the [`possible_roots`] and
+/// those of Helm's records. Both have the latest change of a key, and of a release, first.
 pub(super) fn still_deleted<'a>(
     changes: impl Iterator<Item = &'a KeyChange>,
     marks: impl Iterator<Item = &'a KeyChange>,
