@@ -398,3 +398,16 @@ fn restore_rises_above_copies_that_its_other_hosts_cannot_have_saved() {
     };
     assert_eq!([2, 3].map(bump), [REVISION_STEP, 2 * REVISION_STEP]);
 }
+
+#[test]
+fn highest_revision_is_that_of_the_restore_or_of_any_history_or_copy() {
+    let world = original();
+    let target = &*world.target;
+    let highest = |revision| {
+        RestoreNote { revision, ..RestoreNote::default() }.highest_revision(&[target]).unwrap()
+    };
+    assert_eq!([1, 500].map(highest), [world.revision(), 500]);
+    let facts = FullCopy { revision: 900, ..FullCopy::default() };
+    CopyWriter::begin(target, copies::new_name(0, 1, 0), false).finish(facts).unwrap();
+    assert_eq!(highest(500), 900);
+}

@@ -73,3 +73,14 @@ fn archive_of_an_earlier_release_does_not_say_whether_it_had_regions() {
     let plan = Restore::plan(&target, None, &catalog, Goal::Latest).unwrap();
     assert_eq!(plan.had_regions().unwrap(), None);
 }
+
+#[test]
+fn damaged_object_does_not_say_whether_the_cluster_had_regions() {
+    let world = changing_world();
+    let catalog = world.catalog();
+    let plan = Restore::plan(&*world.target, None, &catalog, Goal::Latest).unwrap();
+    for name in world.target.names("/changes/") {
+        world.target.objects().by_name.insert(name, vec![0; 64].into());
+    }
+    assert_eq!(plan.had_regions().unwrap(), None);
+}

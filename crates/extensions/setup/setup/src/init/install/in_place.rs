@@ -54,3 +54,34 @@ pub(super) fn perform(directory: &Path, name: &str, request: &Request) -> Result
         bail!("a member in place takes only the steps of a restore: run init for them")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn only_a_vacate_or_a_swap_with_the_staged_mark_moves_the_data() {
+        let home = tempfile::tempdir().unwrap();
+        let data = home.path().join("data");
+        let host = home.path().join("hosts/a");
+        fs::create_dir_all(data.join(".restored")).unwrap();
+        fs::create_dir_all(&host).unwrap();
+        fs::write(host.join(CONFIGURATION), format!("data-dir: {}\n", data.display())).unwrap();
+        for (file, text) in [("file", "old"), (".restored/file", "new"), (".restored/.staged", "M")]
+        {
+            fs::write(data.join(file), text).unwrap();
+        }
+        let after = |request| {
+            let is_ok = perform(home.path(), "a", &request).is_ok();
+            (is_ok, fs::read_to_string(data.join("file")).unwrap_or_default())
+        };
+        assert_eq!(after(Request::Stop), (true, "old".into()));
+        assert_eq!(after(Request::Renew), (false, "old".into()));
+        assert_eq!(after(Request::Vacate { is_check: true }).1, "old");
+        assert_eq!(after(Request::Swap { mark: "other".into() }), (false, "old".into()));
+        assert_eq!(after(Request::Swap { mark: "M".into() }), (true, "new".into()));
+        assert_eq!(after(Request::Vacate { is_check: false }), (true, String::new()));
+    }
+}

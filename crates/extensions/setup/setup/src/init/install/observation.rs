@@ -290,3 +290,18 @@ pub(super) fn read_file(path: &Path) -> Result<Option<String>> {
     }
     String::from_utf8(bytes).map(Some).with_context(context)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_directory_is_the_delivered_one_below_the_root() {
+        let data = |text: &str| {
+            let delivered = [(CONFIGURATION, text.to_owned())].into();
+            Observation { delivered, ..Observation::default() }.data().unwrap()
+        };
+        assert_eq!(data("data-dir: srv/data\n"), Some("/srv/data".into()));
+        assert_eq!(data("name: a\n"), None);
+    }
+}
