@@ -123,6 +123,13 @@ impl TableFile {
     #[cold]
     pub(crate) fn report(&self, fault: Fault, keys: Span<'_>) -> Error {
         let (offset, what) = match fault {
+            // The read is repeated on another thread, and nobody sees this error, so it is not
+            // worth formatting a path.
+            Fault::Io(source)
+                if source.kind() == io::ErrorKind::WouldBlock && disk_wait::is_refused() =>
+            {
+                return Error::Io { location: String::new(), what: String::new(), source };
+            }
             Fault::Io(source) => return io_error(&self.path(), "read", source),
             Fault::Damaged(offset, what) => (offset, what),
         };
