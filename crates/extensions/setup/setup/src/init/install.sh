@@ -13,6 +13,8 @@
 #   --restore SOURCE [FLAGS]    it is stopped or new, and gets the data of a backup; needs backup.key here
 #   --stage MARK SOURCE [FLAGS] restores beside its data, for a cluster that the others join; needs backup.key here
 #   --restage MARK SOURCE ...   does that again if the source has changed since
+#   --staged-bytes              prints the size of the staged data
+#   --room BYTES                fails unless its disk has room for that much data
 #   --swap MARK                 it is stopped or new, sets its data aside, and takes the staged data
 #   --vacate [--check]          it is stopped or new, sets its data aside, and is to join the restored cluster
 # The work is done by `quorate install-host`. This script finds a program that has that command.
@@ -21,7 +23,7 @@ cd "$(dirname "$0")"
 
 # The version of the interface between this directory and the program that this option needs.
 case "${1:-}" in
---stage | --restage | --swap | --vacate | --resolve | --check | --stop) version=2 ;;
+--stage | --restage | --staged-bytes | --room | --swap | --vacate | --resolve | --check | --stop) version=2 ;;
 *) version=1 ;;
 esac
 is_usable() {

@@ -19,7 +19,7 @@ use super::{
     handshake,
     observation::{Observation, runs_systemd},
     plan::{Action, Readers},
-    restore, share, staging,
+    restore, room, share, staging,
 };
 use crate::init::files;
 
@@ -88,6 +88,10 @@ pub(super) fn perform(action: &Action, seen: &Observation) -> Result<()> {
         }
         Action::Restore { arguments, data } => restore::restore(arguments, data, seen)?,
         Action::Stage { staging, data } => restore::stage(staging, data, seen)?,
+        Action::PrintStagedBytes(data) => {
+            output::line(format_args!("{}", room::bytes_below(&data.join(staging::STAGED))?))?;
+        }
+        Action::CheckRoom { data, bytes } => room::check(data, *bytes, &seen.configuration()?)?,
         Action::SetAside(data) => {
             restore::create_data_directory(data)?;
             staging::set_aside(data)?;

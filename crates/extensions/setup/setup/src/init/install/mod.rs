@@ -16,6 +16,7 @@ mod observation;
 mod plan;
 mod request;
 mod restore;
+mod room;
 mod share;
 mod staging;
 #[cfg(test)]

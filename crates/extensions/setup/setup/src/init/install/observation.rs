@@ -129,6 +129,8 @@ impl Observation {
                 | Request::Check(_)
                 | Request::Restore(_)
                 | Request::Stage(_)
+                | Request::StagedBytes
+                | Request::Room { .. }
                 | Request::Swap { .. }
                 | Request::Vacate { .. }
         );

@@ -89,6 +89,12 @@ pub(super) enum Action {
         staging: Staging,
         data: PathBuf,
     },
+    /// Prints the size of the staged files in this data directory.
+    PrintStagedBytes(PathBuf),
+    CheckRoom {
+        data: PathBuf,
+        bytes: u64,
+    },
     /// Moves the member's files in this data directory into a new `.before-restore-*`.
     SetAside(PathBuf),
     /// Moves the staged files to the top of this data directory.
@@ -126,6 +132,12 @@ pub(super) fn plan(request: &Request, seen: &Observation) -> Result<Vec<Action>>
         Request::Check(arguments) => plan.check(arguments.as_ref())?,
         Request::Restore(arguments) => plan.restore(arguments)?,
         Request::Stage(staging) => plan.stage(staging)?,
+        Request::StagedBytes => {
+            plan.actions.push(Action::PrintStagedBytes(check_replaceable(seen)?))
+        }
+        Request::Room { bytes } => {
+            plan.actions.push(Action::CheckRoom { data: check_replaceable(seen)?, bytes: *bytes });
+        }
         Request::Swap { mark } => plan.swap(mark)?,
         Request::Vacate { is_check } => plan.vacate(*is_check)?,
         Request::OnlyForMove { option, origin } => bail!("{option} is for a move from {origin}"),

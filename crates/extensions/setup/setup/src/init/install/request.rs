@@ -2,7 +2,8 @@
 
 pub(super) const USAGE: &str = "usage: install.sh [--join [MEMBERS] | --start [--no-block] | --stop | --update [--no-restart] | --renew | --keep-trust |
     --is-serving | --resolve SOURCE [FLAGS] | --check [SOURCE [FLAGS]] | --restore SOURCE [FLAGS] |
-    --stage MARK SOURCE [FLAGS] | --restage MARK SOURCE [FLAGS] | --swap MARK | --vacate [--check] | --finish | --to-kubeadm]";
+    --stage MARK SOURCE [FLAGS] | --restage MARK SOURCE [FLAGS] | --staged-bytes | --room BYTES |
+    --swap MARK | --vacate [--check] | --finish | --to-kubeadm]";
 
 /// The arguments of `quorate backup restore` that choose the backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +43,11 @@ pub(super) enum Request {
     Check(Option<RestoreArguments>),
     Restore(RestoreArguments),
     Stage(Staging),
+    StagedBytes,
+    /// Checks that the host has room for so much restored data.
+    Room {
+        bytes: u64,
+    },
     /// Puts the staged data in the place of the host's.
     Swap {
         mark: String,
@@ -98,6 +104,8 @@ impl Request {
                     keeps_current: option == "--restage",
                 })
             }
+            ["--staged-bytes"] => Self::StagedBytes,
+            ["--room", bytes] => Self::Room { bytes: bytes.parse().ok()? },
             ["--swap", mark] => Self::Swap { mark: mark.to_owned() },
             ["--vacate"] => Self::Vacate { is_check: false },
             ["--vacate", "--check"] => Self::Vacate { is_check: true },

@@ -27,7 +27,7 @@ use super::{commands::printed, request::Staging};
 use crate::init::files;
 
 const ASIDE_PREFIX: &str = ".before-restore-";
-const STAGED: &str = ".restored";
+pub(super) const STAGED: &str = ".restored";
 const RECORD: &str = ".staged";
 
 /// Restores into the staging folder of `data`. `program` starts `quorate` as a reader of the source,

@@ -163,6 +163,8 @@ impl<'a> World<'a> {
                     assert!(self.on(name, &["--stop"]).is_ok());
                     self.has_faults = has_faults;
                 }
+                ["bytes=$(on", name, "--staged-bytes)"] => self.on(name, &["--staged-bytes"])?,
+                ["on", name, "--room", "\"$bytes\""] => self.on(name, &["--room", "1"])?,
                 ["on", name, ref options @ ..] => self.on(name, options)?,
                 _ if line.contains("ctl endpoint health") => {
                     self.is_healthy().then_some(()).ok_or(Failed)?;

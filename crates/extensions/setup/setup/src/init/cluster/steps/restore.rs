@@ -124,6 +124,12 @@ impl Writer<'_> {
             self.on(host, "--vacate --check");
         }
         self.step(first, &format!("--stage {mark} {wanted}"));
+        if !others.is_empty() && !self.situation.next.is_in_place {
+            self.lines.push(format!("bytes=$({}/on {name} --staged-bytes)", self.at));
+        }
+        for host in others {
+            self.on(host, "--room \"$bytes\"");
+        }
         self.compare_with_serving();
         self.stop_all();
         if !goal.is_earlier {

@@ -11,6 +11,10 @@ fn one_host_restores_before_any_stops_and_swaps_after_the_others_are_vacated() {
         let steps = prod.run(&restore("", ""), seen);
         let words = "M /mnt/b --to-latest --check-repository";
         assert_has(&steps, &format!("exit 1; }}; on b --vacate --check; on a --stage {words}; "));
+        assert_has(
+            &steps,
+            &format!("{words}; bytes=$(on a --staged-bytes); on b --room \"$bytes\"; "),
+        );
         assert_eq!(steps.contains("serves now") && steps.contains("read -r answer"), serves);
         assert_has(
             &steps,
