@@ -178,10 +178,17 @@ impl RegionRestore {
                 match (Self::inherited(target, note.as_ref())?, note) {
                     (Some(found), _) if accepts_older => return Ok(Some(found)),
                     (Some(found), _) => format!("{}, restore", found.offer()),
+                    (None, Some(RestoreNote { regions: Some(source), .. })) => format!(
+                        ", or before. Its cluster began with those of the archive {:?}, which this \
+                         repository has lost. If a mirror has it, bring it back with `quorate \
+                         backup copy`, and add --accept-older. Otherwise restore",
+                        source.history
+                    ),
                     (None, Some(note)) => format!(
-                        ", or before. Its cluster began with the regions of the backup {:?}: \
-                         `quorate ctl region backup restore` loads their file after a restore \
-                         without regions. So restore",
+                        ", or before. Its cluster began from the backup {:?}. A restore of that \
+                         into a scratch directory leaves the file {PENDING_REGIONS}, which \
+                         `quorate ctl region backup restore` loads into a running cluster. So \
+                         restore",
                         note.history
                     ),
                     (None, None) => ", or before. Restore".to_owned(),
@@ -243,14 +250,19 @@ impl RegionRestore {
         Ok(RealVfs.sync_dir(data_dir)?)
     }
 
+    /// The true time of the regions.
+    pub(super) fn time(&self) -> String {
+        let RestoredRegions { timestamp, transactions_ms, .. } = self.source;
+        format!("The regions are those of {}, timestamp {timestamp}.", shown_time(transactions_ms))
+    }
+
     /// What the operator is told at the end.
     pub(in crate::offline) fn summary(&self, loader: &str) -> String {
         format!(
-            "The regions are those of {}, timestamp {}. Start all members with --tikv. \
-             Member {loader} then loads them, and `quorate ctl doctor` reports restore-unfinished \
-             until they are verified.\nTheir raw keys have every write up to {}.",
-            shown_time(self.source.transactions_ms),
-            self.source.timestamp,
+            "{} Start all members with --tikv. Member {loader} then loads them, and `quorate ctl \
+             doctor` reports restore-unfinished until they are verified.\nTheir raw keys have \
+             every write up to {}.",
+            self.time(),
             shown_time(self.source.raw_ms)
         )
     }

@@ -122,8 +122,9 @@ pub(in crate::offline) fn resolve(
     let restore = restore.map_err(|error| explain(error, catalog))?;
     let restore_point = restore.restore_point();
     Descent::plan(surroundings, &restore_point.history, restore_point.revision, member)?;
-    plan_regions(args, &restore, target, catalog, *goal)?;
-    Ok((restore_point.index, keys_time(&restore)))
+    let regions = plan_regions(args, &restore, target, catalog, *goal)?;
+    let regions_time = regions.map(|it| format!("\n{}", it.time())).unwrap_or_default();
+    Ok((restore_point.index, keys_time(&restore) + &regions_time))
 }
 
 /// The regions that come with `restore`. If there are none, it checks that none are lost.

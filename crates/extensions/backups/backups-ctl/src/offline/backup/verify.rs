@@ -131,14 +131,14 @@ impl Verifier<'_> {
         };
         for (target, catalog) in source.target.iter().cycle().zip(histories) {
             self.keys_of(target, catalog, &mut report);
+            // An earlier history may have been given up before its first full copy.
+            let is_newest =
+                source.histories.last().map(Catalog::history) == Some(catalog.history());
+            let without_copy = if is_newest { Outcome::Failed } else { Outcome::Warning };
             if catalog.stretches().is_empty() {
-                // An earlier history may have been given up before its first full copy.
-                let is_newest =
-                    source.histories.last().map(Catalog::history) == Some(catalog.history());
-                let outcome = if is_newest { Outcome::Failed } else { Outcome::Warning };
-                report.add(catalog.history(), outcome, NO_FULL_COPY.to_owned());
+                report.add(catalog.history(), without_copy, NO_FULL_COPY.to_owned());
             }
-            if let Err(error) = self.regions_of(target, catalog, &mut report) {
+            if let Err(error) = self.regions_of(target, catalog, without_copy, &mut report) {
                 report.record(catalog.history(), Err(error));
             }
         }
@@ -285,10 +285,12 @@ impl Verifier<'_> {
     }
 
     /// Reads all full copies and increments of the regions, and restores to the newest point.
+    /// `without_copy` is the outcome for regions that have no full copy.
     fn regions_of(
         &self,
         target: &Arc<dyn Target>,
         catalog: &Catalog,
+        without_copy: Outcome,
         report: &mut Report,
     ) -> Result<()> {
         let name = catalog.history();
@@ -316,7 +318,11 @@ impl Verifier<'_> {
                     self.restore_point(target, catalog, Goal::Time(*newest.times.end())),
                 );
             }
-            None => report.add(name, Outcome::Failed, "the regions are not restorable".to_owned()),
+            None => {
+                let has_copy = regions.newest_base()?.is_some();
+                let outcome = if has_copy { Outcome::Failed } else { without_copy };
+                report.add(name, outcome, "the regions are not restorable".to_owned());
+            }
         }
         Ok(())
     }

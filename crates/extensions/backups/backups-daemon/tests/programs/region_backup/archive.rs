@@ -516,8 +516,12 @@ fn cluster_that_is_lost_before_it_has_archived_its_regions_keeps_its_keys_and_th
         assert!(refused.unwrap_err().contains("Take these with --accept-older"));
         source += " --accept-older";
     }
+    // The names of archives that begin in one second are in no order.
+    let is_newest = known.iter().max() == Some(&known[1]);
+    let verified = run(home, "backup verify archive");
+    assert_eq!(verified.is_err(), is_newest, "{verified:?}");
     let restore = |member: &str| {
-        drop(run(home, &format!("backup restore archive {source} {member}")).unwrap())
+        run(home, &format!("backup restore archive {source} {member}")).unwrap();
     };
     let last = Cluster::start_on(1, "", restore);
     assert_eq!(last.ctl_at_last("get etcd"), "etcd\n1\n");
