@@ -30,5 +30,6 @@ mod room;
 mod start;
 mod state_file;
 mod trough;
+mod unfinished_restore;
 mod upgrade;
 mod upkeep;
