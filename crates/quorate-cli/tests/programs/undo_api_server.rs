@@ -459,3 +459,32 @@ fn volume_stays_bound_to_a_claim_that_has_returned_meanwhile() {
     assert_has(&plane.member.ctl(command_of(&shown)), &["Already as they were: 1"]);
     assert!(plane.writes().is_empty());
 }
+
+#[test]
+fn server_without_a_scheme_is_plain_http_and_a_pipe_is_left_to_the_proxy() {
+    let plane = ControlPlane::start();
+    let home = plane.member.home.path();
+    let names_server = |server: &str, file: &str| {
+        fs::write(home.join("server"), server).unwrap();
+        plane.member.ctl(&format!("undo /tenant/ --prefix --to 4 --kubeconfig {file}"));
+        fs::read_to_string(home.join("arguments")).unwrap().contains("--server=http://host:80")
+    };
+    assert!(names_server("host:80", "server"));
+    assert!(!names_server("http://host:80", "server") && !names_server("host:80", "/dev/null"));
+}
+
+#[test]
+fn object_that_others_keep_changing_stays_in_the_plan() {
+    let plane = ControlPlane::start();
+    let managers = json!([{ "manager": "helm" }]);
+    let secret = json!({ "spec": "managed", "metadata": { "managedFields": managers } });
+    plane.put("secrets/shop/login", secret);
+    let then = plane.member.revision();
+    plane.delete("secrets/shop/login");
+    let shown = plane.preview(then, " --only-deleted");
+    plane.api.lock().unwrap().failures = [vec![409; 1_000], vec![200]].concat();
+    assert_has(&plane.member.refusal(command_of(&shown)), &["other clients keep changing it"]);
+    plane.api.lock().unwrap().failures = vec![409; 19];
+    plane.member.ctl(command_of(&shown));
+    assert_eq!(plane.object("secrets/shop/login")["metadata"]["managedFields"], managers);
+}

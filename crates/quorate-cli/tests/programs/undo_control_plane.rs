@@ -16,7 +16,9 @@ use serde_json::{Value, json};
 
 use crate::undo::Member;
 
-const KUBECTL: &str = "#!/bin/sh\nln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
+/// It takes the kubeconfig's server from the file `server`, and leaves the proxy's `arguments`.
+const KUBECTL: &str = "#!/bin/sh\n[ \"$1\" = proxy ] || exec cat server\necho \"$@\" >arguments\n\
+                       ln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
 /// Each kind with its resource and its version.
 const KINDS: [(&str, &str, &str); 9] = [
     ("HorizontalPodAutoscaler", "autoscalers", "autoscaling/v1"),
@@ -37,7 +39,7 @@ pub(crate) struct Api {
     writes: Vec<String>,
     /// The paths at which no object is created.
     pub(crate) forbidden: Vec<&'static str>,
-    /// The statuses of the next writes, which have no effect.
+    /// The statuses of the next writes, which have no effect. One with 200 is carried out.
     pub(crate) failures: Vec<u16>,
     /// What it can decrypt, by `resourceVersion`.
     pub(crate) decrypted: BTreeMap<String, Value>,
@@ -63,7 +65,7 @@ impl Api {
             path = format!("{path}/{}", body["metadata"]["name"].as_str().unwrap());
         }
         let is_real = method != "GET" && !query.contains("dryRun=All");
-        if is_real && let Some(status) = self.failures.pop() {
+        if is_real && let Some(status) = self.failures.pop().filter(|it| *it != 200) {
             return (status, json!({ "message": "try later" }));
         }
         let namespace = body["metadata"]["namespace"].as_str().map(|it| format!("namespaces/{it}"));

@@ -113,6 +113,9 @@ impl Proxy {
         if let Some(file) = kubeconfig {
             command.arg("--kubeconfig").arg(file);
         }
+        if let Some(server) = server_without_scheme(kubeconfig) {
+            command.arg(format!("--server=http://{server}"));
+        }
         let started = command.stdout(Stdio::piped()).spawn();
         let process = started.context("start kubectl, which --kubeconfig needs in the PATH")?;
         let mut this = Self { process, socket, is_failing: AtomicBool::new(false), _home: home };
@@ -205,6 +208,25 @@ impl Proxy {
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
         Ok((head, body.map_err(|error| anyhow!(error))?.to_bytes()))
     }
+}
+
+/// The kubeconfig's server, if it has no scheme. kubectl's other commands take that for plain HTTP,
+/// but its proxy fails.
+fn server_without_scheme(kubeconfig: Option<&Path>) -> Option<String> {
+    let listed = std::env::var_os("KUBECONFIG").unwrap_or_default();
+    let files =
+        kubeconfig.map_or_else(|| std::env::split_paths(&listed).collect(), |it| vec![it.into()]);
+    // A pipe can be read only once.
+    if files.iter().any(|it: &PathBuf| it.exists() && !it.is_file()) {
+        return None;
+    }
+    let mut view = Command::new("kubectl");
+    view.args(["config", "view", "--minify", "--output=jsonpath={.clusters[0].cluster.server}"]);
+    if let Some(file) = kubeconfig {
+        view.arg("--kubeconfig").arg(file);
+    }
+    let server = String::from_utf8(view.output().ok()?.stdout).ok()?;
+    (!server.is_empty() && !server.contains("://")).then_some(server)
 }
 
 fn request(
