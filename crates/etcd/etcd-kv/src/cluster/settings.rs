@@ -171,6 +171,26 @@ mod tests {
     }
 
     #[test]
+    fn only_returning_settings_with_a_value_and_their_level_begin_a_new_cluster() {
+        use crate::{
+            ARCHIVE_SETTING, COMPACTION_SETTING, FEATURE_LEVEL_PROMISES, QUOTA_SETTING,
+            STORES_SETTING, transfer::Loader,
+        };
+        let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
+        let names = [QUOTA_SETTING, COMPACTION_SETTING, STORES_SETTING, ARCHIVE_SETTING];
+        for (name, value) in names.into_iter().zip(["1", "", "3", "4"]) {
+            let saved = SettingChange { name: name.into(), version: 7, value: value.into() };
+            loader.load_setting(&saved).unwrap();
+            loader.load_setting(&saved).unwrap();
+        }
+        assert_eq!(loader.keep_settings(FEATURE_LEVEL_PROMISES).unwrap(), [STORES_SETTING]);
+        let reader = loader.finish(<_>::default()).unwrap().reader();
+        assert_eq!(names.map(|name| reader.setting(name).unwrap().version), [1, 0, 0, 0]);
+        let quota = SettingChange { name: QUOTA_SETTING.into(), version: 0, value: "1".into() };
+        assert_eq!(reader.returning_settings().unwrap(), [quota]);
+    }
+
+    #[test]
     fn settings_beyond_their_limits_are_not_written() {
         let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
         assert_eq!(set(&mut store, "large", 0, &vec![0; SETTING_BYTES_MAX + 1]), 0);

@@ -282,3 +282,21 @@ fn loader_that_returns_after_the_regions_were_given_up_loads_nothing() {
     wait_until("the file is reported", || hosts.doctor(loader).contains("has let clients in"));
     assert_eq!(hosts.ctl_at_last(name, "raw get key"), "");
 }
+
+#[test]
+fn loader_says_why_it_waits_and_opens_the_gate_once_its_file_is_gone() {
+    let hosts = Hosts::with_regions();
+    hosts.restore("b", "saved --others-join").unwrap();
+    let alone = hosts.start("b", "--tikv");
+    wait_until("the doctor names the loader and its cause", || {
+        let said = hosts.doctor("b");
+        said.contains("member b has yet to load") && said.contains("waits for the others")
+    });
+    drop(alone);
+    // So it is after a crash between the load and its record.
+    fs::remove_file(hosts.home().join("b/member/quorate/restore.regions")).unwrap();
+    let _b = hosts.start("b", "--tikv");
+    hosts.ctl_at_last("b", "endpoint status");
+    let _a = hosts.join("a", "--tikv");
+    assert_eq!(hosts.ctl_at_last("a", "get etcd"), "etcd\nvalue\n");
+}
