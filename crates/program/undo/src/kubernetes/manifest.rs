@@ -7,6 +7,9 @@
 //! Source: `meta/v1/generated.proto` of kubernetes/apimachinery, `core/v1/generated.proto` of
 //! kubernetes/api.
 
+#[cfg(test)]
+mod tests;
+
 use prost::Message;
 use serde::Deserialize;
 use serde_json::Value;
