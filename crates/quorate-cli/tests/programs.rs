@@ -144,6 +144,9 @@ mod undo;
 #[path = "programs/undo_api_server.rs"]
 mod undo_api_server;
 #[cfg(test)]
+#[path = "programs/undo_completeness.rs"]
+mod undo_completeness;
+#[cfg(test)]
 #[path = "programs/undo_control_plane.rs"]
 mod undo_control_plane;
 #[cfg(test)]

@@ -227,12 +227,7 @@ impl Tally {
                  or has a new UID. If their key has left its EncryptionConfiguration, \
                  kube-apiserver DOES NOT START until they are deleted",
             ),
-            (
-                self.rights,
-                "roles, their bindings and service accounts",
-                "RIGHTS AND TOKENS RETURN that were revoked since, also on purpose: check these \
-                 objects, or undo a narrower range",
-            ),
+            (self.rights, RIGHTS, RIGHTS_RETURN),
             (
                 self.deleted_volumes,
                 "deleted PersistentVolumes",
@@ -296,7 +291,14 @@ fn folders(key: &[u8]) -> Vec<&[u8]> {
     key.rsplit(|byte| *byte == b'/').skip(1).take(3).collect()
 }
 
-fn gives_rights(key: &[u8]) -> bool {
+/// The objects for which [`gives_rights`] holds, in a warning.
+pub const RIGHTS: &str = "roles, their bindings and service accounts";
+/// The warning about them.
+pub const RIGHTS_RETURN: &str = "RIGHTS AND TOKENS RETURN that were revoked since, also on \
+    purpose: check these objects, or undo a narrower range";
+
+/// Whether the key is that of a role, a binding or a service account.
+pub fn gives_rights(key: &[u8]) -> bool {
     matches!(
         folders(key)[..],
         [b"clusterroles" | b"clusterrolebindings", ..]

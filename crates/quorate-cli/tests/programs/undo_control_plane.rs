@@ -20,7 +20,10 @@ use crate::undo::Member;
 const KUBECTL: &str = "#!/bin/sh\n[ \"$1\" = proxy ] || exec cat server\necho \"$@\" >arguments\n\
                        ln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
 /// Each kind with its resource and its version.
-const KINDS: [(&str, &str, &str); 9] = [
+const KINDS: [(&str, &str, &str); 12] = [
+    ("RoleBinding", "rolebindings", "rbac.authorization.k8s.io/v1"),
+    ("ServiceAccount", "serviceaccounts", "v1"),
+    ("Service", "services", "v1"),
     ("HorizontalPodAutoscaler", "autoscalers", "autoscaling/v1"),
     ("Database", "databases", "example.com/v1"),
     ("StatefulSet", "statefulsets", "apps/v1"),
@@ -41,6 +44,8 @@ pub(crate) struct Api {
     pub(crate) forbidden: Vec<&'static str>,
     /// The statuses of the next writes, which have no effect. One with 200 is carried out.
     pub(crate) failures: Vec<u16>,
+    /// A conversion webhook is down, so a patch drops all field managers.
+    pub(crate) cannot_convert: bool,
     /// What it can decrypt, by `resourceVersion`.
     pub(crate) decrypted: BTreeMap<String, Value>,
 }
@@ -92,11 +97,18 @@ impl Api {
                 if method == "PATCH" {
                     let patch = std::mem::replace(&mut body, present.clone());
                     merge(&mut body, &patch);
+                    if self.cannot_convert {
+                        body["metadata"]["managedFields"] = json!([]);
+                    }
                 }
             }
         }
         if body["data"] == "invalid" {
             return (422, json!({ "message": "data is invalid" }));
+        }
+        if let Some(field) = body["spec"]["taken"].as_str() {
+            let details = json!({ "kind": body["kind"], "causes": [{ "field": field }] });
+            return (422, json!({ "message": "it is allocated", "details": details }));
         }
         if body["data"] == "unknown" && query.contains("fieldValidation=Strict") {
             return (400, json!({ "message": "unknown field data" }));

@@ -13,6 +13,7 @@ mod links;
 mod manifest;
 mod namespace;
 mod object;
+mod placeholder;
 mod protobuf;
 mod schema;
 #[cfg(test)]

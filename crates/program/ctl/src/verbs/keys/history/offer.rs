@@ -90,13 +90,19 @@ pub(super) fn choose<'a>(
 
     let mut seen = BTreeSet::new();
     let marked = reachable().filter_map(|it| Some((it.marked?, it)));
-    let (recent, earlier): (Vec<_>, Vec<_>) = marked
+    let (mut recent, earlier): (Vec<_>, Vec<_>) = marked
         .filter(|(marked, it)| seen.insert((it.root, *marked, it.start)))
         .take(MARKED_OFFERS_MAX)
         .map(|(marked, it)| (Reason::Marked(marked), Some(it)))
         .partition(|(_, it)| {
             it.map(|it| it.change.revision) >= latest.last().map(|it| it.change.revision)
         });
+
+    // An uninstall often precedes the deletion of its namespace, which alone covers only the rest.
+    recent.shared_sort_by_key(|(reason, first)| {
+        let first = first.filter(|it| it.root.is_some_and(&is_listed));
+        Reverse(first.map(|it| Offer::new(*reason, it, all).covered))
+    });
 
     // A start from before the creation of the last deleted key belongs to an earlier accident.
     let with_last =

@@ -177,6 +177,16 @@ fn namespaces_that_go_together_are_offered_alone_and_together() {
 }
 
 #[test]
+fn uninstall_precedes_the_deletion_of_its_namespace() {
+    let story = "+namespaces/a=active +@db.v1 +secrets/a/x +secrets/a/y +@db.v1=uninstalling \
+                 -secrets/a/x -@db.v1 +namespaces/a=marked -secrets/a/y -namespaces/a";
+    assert_eq!(offers(story), ["Release(db) 5 4/4", "Namespace(a) 8 2/4"]);
+    // The Secrets cannot return without their namespace.
+    let narrow = offers_of(&changes(REGISTRY, story), "/registry/secrets/", 0);
+    assert_eq!(narrow[0], "Namespace(a) 8 1/3");
+}
+
+#[test]
 fn offers_of_namespaces_and_releases_are_limited() {
     let story = |n| format!("+namespaces/{n}=active +namespaces/{n}=marked -namespaces/{n}");
     let story = (0..=MARKED_OFFERS_MAX).map(story).collect::<Vec<_>>().join(" ");

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{
     control_plane::ControlPlane,
-    kubectl::{Proxy, segment},
+    kubectl::{Proxy, Reply, segment},
     resources::Resources,
 };
 use crate::{client::channel::Channel, verbs::keys::undo::kubernetes::read};
@@ -58,6 +58,13 @@ impl Cluster {
     pub(super) async fn path_of<'k>(&mut self, key: &'k [u8]) -> Result<Option<&'k str>, CliError> {
         let prefix_bytes = self.control_plane.prefix_of(&self.store, key).await?;
         Ok(prefix_bytes.and_then(|it| str::from_utf8(key.get(it..)?).ok()))
+    }
+
+    /// Whether `present`, the object of `key`, is [a placeholder](Manifest::is_placeholder).
+    pub(super) async fn has_placeholder(&self, key: &[u8], present: &Reply) -> Result<bool, Stop> {
+        let stored = read(&self.store, key.to_vec()).await?.unwrap_or_default();
+        let is_same = stored.mod_revision.to_string() == present.version();
+        Ok(is_same && present.object()?.is_placeholder(stored.version))
     }
 
     /// Whether kube-apiserver accepts a stored value as it is, once its definition is there.

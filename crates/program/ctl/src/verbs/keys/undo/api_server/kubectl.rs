@@ -35,9 +35,15 @@ const FAILURE_RETRIES_MAX: u32 = 4;
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
+/// Waits until its input is closed, which even `kill -9` of this command does. Then it ends the
+/// proxy, and removes its socket and its directory.
+const WATCHDOG: &str = r#"read -r line; kill "$1"; rm -f -- "$2"; rmdir -- "$3""#;
+
 /// A running `kubectl proxy`.
 pub(super) struct Proxy {
     process: Child,
+    /// Runs [`WATCHDOG`]; `None` on a system without a shell.
+    watchdog: Option<Child>,
     socket: PathBuf,
     /// A write has failed in all its attempts, and none has succeeded since. A webhook that is down
     /// fails every object, so the pauses would add up to hours.
@@ -118,7 +124,12 @@ impl Proxy {
         }
         let started = command.stdout(Stdio::piped()).spawn();
         let process = started.context("start kubectl, which --kubeconfig needs in the PATH")?;
-        let mut this = Self { process, socket, is_failing: AtomicBool::new(false), _home: home };
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", WATCHDOG, "sh", &process.id().to_string()]).args([&*socket, home.path()]);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let watchdog = shell.spawn().ok();
+        let is_failing = AtomicBool::new(false);
+        let mut this = Self { process, watchdog, socket, is_failing, _home: home };
         let mut printed = BufReader::new(this.process.stdout.take().context("read from kubectl")?);
         let first_line = tokio::task::spawn_blocking(move || printed.read_line(&mut String::new()));
         let has_started = first_line.await?.context("read from kubectl")? > 0;
@@ -264,8 +275,11 @@ fn retry_pause(
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
+        // The watchdog ends first, since the proxy's id is free for another process afterwards.
+        for process in self.watchdog.iter_mut().chain([&mut self.process]) {
+            _ = process.kill();
+            _ = process.wait();
+        }
     }
 }
 

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 
 use super::{
     cluster::{Cluster, Stop},
-    kubectl::Reply,
+    kubectl::{Reply, text},
 };
 
 /// A controller may write a new object several times in a row.
 const LINK_CONFLICTS_MAX: usize = 20;
 
-/// Links the object at `path`. Returns a note on the owners that it does not get.
+/// Links the object at `path`. Returns a note on the owners and managers that it does not get.
 pub(super) async fn link(
     cluster: &mut Cluster,
     path: &str,
@@ -36,21 +36,80 @@ pub(super) async fn link(
         if owners != present.owners() {
             reply = patch(cluster, path, &reply, "ownerReferences", json!(owners)).await?;
         }
+        let mut notes = Vec::new();
         if reply.status.is_success() {
             let present = &reply.object()?;
-            let has_lost_managers = is_written && former.has_managers();
+            let has_lost_managers =
+                (is_written || !present.has_managers()) && former.has_managers();
             if has_lost_managers || present.has_manager(UNDO_MANAGER) {
                 let managers = Relink { former, present, was_absent }.managers(&uids);
-                reply = patch(cluster, path, &reply, "managedFields", managers.into()).await?;
+                (reply, notes) = set_managers(cluster, path, &reply, former, &managers).await?;
             }
         }
         if reply.status != StatusCode::CONFLICT {
             reply.succeeded()?;
             let note = |it: &&Owner| format!("it has lost its owner, the {} {}", it.kind, it.name);
-            return Ok(lost.iter().map(note).collect::<Vec<_>>().join("; "));
+            notes.extend(lost.iter().map(note));
+            return Ok(notes.join("; "));
         }
     }
     Err("other clients keep changing it".to_owned().into())
+}
+
+/// Returns the answer, and a note for each manager that kube-apiserver has left out.
+///
+/// If it cannot convert the object to one manager's version, it drops all of them and reports
+/// success. A dry run finds that out while the undo's own entry still marks the object.
+async fn set_managers(
+    cluster: &mut Cluster,
+    path: &str,
+    read: &Reply,
+    former: &Manifest,
+    managers: &[Value],
+) -> Result<(Reply, Vec<String>), Stop> {
+    let own = former.api_version();
+    if managers.iter().any(|it| version_of(it, &own) != own) {
+        let dry = format!("{path}?dryRun=All");
+        let tried = patch(cluster, &dry, read, "managedFields", managers.into()).await?;
+        lost_managers(cluster, &tried, former, managers).await?;
+    }
+    let reply = patch(cluster, path, read, "managedFields", managers.into()).await?;
+    let notes = lost_managers(cluster, &reply, former, managers).await?;
+    Ok((reply, notes))
+}
+
+fn version_of<'v>(manager: &'v Value, default: &'v str) -> &'v str {
+    manager.get("apiVersion").and_then(Value::as_str).unwrap_or(default)
+}
+
+/// A note for each of `sent` that the answer lacks. Refuses the loss of all, unless their versions
+/// are no longer served, so that no later attempt would keep them.
+async fn lost_managers(
+    cluster: &mut Cluster,
+    reply: &Reply,
+    former: &Manifest,
+    sent: &[Value],
+) -> Result<Vec<String>, Stop> {
+    if !reply.status.is_success() {
+        return Ok(Vec::new());
+    }
+    let answered = reply.object()?;
+    let named = sent.iter().filter(|it| !text(it, "/manager").is_empty());
+    let (kept, lost): (Vec<_>, Vec<_>) =
+        named.partition(|it| answered.has_manager(text(it, "/manager")));
+    let Cluster { proxy, resources, .. } = cluster;
+    let (own, kind) = (former.api_version(), former.kind());
+    let mut notes = Vec::new();
+    for manager in lost {
+        let version = version_of(manager, &own);
+        if kept.is_empty() && resources.of(proxy, version, &kind).await??.is_some() {
+            let why = "kube-apiserver drops the managers, as it does while a conversion webhook \
+                       is down: repeat --apply once that webhook's server runs";
+            return Err(why.to_owned().into());
+        }
+        notes.push(format!("it has lost its field manager {}", text(manager, "/manager")));
+    }
+    Ok(notes)
 }
 
 /// The UID of the object that has the owner's name, unless that is being deleted.

@@ -17,6 +17,7 @@ mod resources;
 mod run;
 mod selection;
 mod volumes;
+mod ways_out;
 mod writer;
 
 use quorate_cli_common::CliError;
@@ -58,6 +59,7 @@ pub(super) async fn preview(
             if manifests.is_some() { ". Their manifests are in held-back.json" } else { "" };
         report.warn(format!("{HELD}{saved}"));
     }
+    report.warn_of_rights();
     if let Some(manifests) = manifests {
         report.offer_manifests(&manifests.finish(args.kubeconfig_file())?);
         return Ok((report, None));

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use bytes::Bytes;
 use quorate_sorted::SharedSort;
+use quorate_undo::tally::{RIGHTS, RIGHTS_RETURN, gives_rights};
 use serde::{Serialize, Serializer};
 
 use crate::{
@@ -73,8 +74,12 @@ pub(crate) struct Report {
     to_revision: Option<i64>,
     #[serde(flatten, serialize_with = "as_map")]
     counts: BTreeMap<Fate, u64>,
+    /// The listed objects by their fate and their limit.
     #[serde(skip)]
-    listed: BTreeMap<Fate, u64>,
+    listed: BTreeMap<(Fate, u64), u64>,
+    /// The objects of a plan that give rights.
+    #[serde(skip)]
+    rights: u64,
     keys: Vec<ListedObject>,
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,8 +116,11 @@ impl Report {
 
     pub(super) fn add(&mut self, key: &[u8], fate: Fate, note: &str) {
         let is_plain = fate == Fate::Unchanged || self.title.is_none();
+        let returns_rights = self.title.is_some() && fate <= Fate::Refused && gives_rights(key);
+        self.rights += u64::from(returns_rights);
         let listed_max = match fate {
             Fate::Refused => UNDO_LISTED_KEYS_MAX.into(),
+            _ if returns_rights => UNDO_LISTED_KEYS_MAX.into(),
             _ if is_plain && note.is_empty() => 0,
             Fate::BringBack
             | Fate::ChangeBack
@@ -128,12 +136,13 @@ impl Report {
     /// Adds an object that stays away although no controller derives it. Other objects of its fate
     /// do not crowd it out of the list.
     pub(super) fn add_omission(&mut self, key: &[u8], fate: Fate, note: &str) {
+        self.nothing = "This undo writes nothing. The notes say what is not back.";
         self.list(key, fate, note, UNDO_LISTED_KEYS_MAX.into());
     }
 
     fn list(&mut self, key: &[u8], fate: Fate, note: &str, listed_max: u64) {
         *self.counts.entry(fate).or_default() += 1;
-        let listed = self.listed.entry(fate).or_default();
+        let listed = self.listed.entry((fate, listed_max)).or_default();
         if *listed < listed_max {
             *listed += 1;
             let key = Bytes::copy_from_slice(key);
@@ -143,6 +152,13 @@ impl Report {
 
     pub(super) fn warn(&mut self, warning: String) {
         self.warnings.push(warning);
+    }
+
+    /// Call it after the last object.
+    pub(super) fn warn_of_rights(&mut self) {
+        if self.rights > 0 {
+            self.warn(format!("{RIGHTS}, listed above: {}. {RIGHTS_RETURN}", self.rights));
+        }
     }
 
     /// Whether anything is left to write. What is refused now may be accepted later.

@@ -31,6 +31,8 @@ use crate::{
 };
 
 const LOCK: &str = "it is a lock, which its holder takes anew";
+const CREATED_ANEW: &str =
+    "it was created anew: to change it back, undo this key without --only-deleted";
 
 struct Selection<'a> {
     cluster: &'a mut Cluster,
@@ -119,10 +121,10 @@ impl Selection<'_> {
             return Ok(());
         }
         let Ok(object) = Manifest::of(&then.value) else {
-            if only_deleted && now.is_some() {
-                return Ok(());
-            }
-            return self.add_unreadable(&then, now.as_ref()).await;
+            return match now {
+                Some(now) if only_deleted => self.compare_unreadable(&then, &now).await,
+                now => self.add_unreadable(&then, now.as_ref()).await,
+            };
         };
         let Some(now) = now else { return self.add(&then, &object, None, revision).await };
         let readable = self.cluster.readable(&now, self.past.header.revision).await?;
@@ -144,13 +146,18 @@ impl Selection<'_> {
                 is_newer && object.class() == Kind::Passive && present.encode() != object.encode();
             let is_uninstalled =
                 present.is_uninstalled_release() && !object.is_uninstalled_release();
-            if only_deleted && (has_other_data || is_uninstalled) {
-                let how =
-                    if is_uninstalled { "Helm has uninstalled it" } else { "it was created anew" };
-                let note =
-                    format!("{how}: to change it back, undo this key without --only-deleted");
-                self.report.add_omission(&then.key, Fate::Keep, &note);
+            // Both are deletions that have left a key behind.
+            if (is_uninstalled && !is_newer)
+                || (has_other_data && present.is_placeholder(now.version))
+            {
+                return self.add(&then, &object, Some(&now), revision).await;
             }
+            if only_deleted && has_other_data {
+                self.report.add_omission(&then.key, Fate::Keep, CREATED_ANEW);
+            }
+        }
+        if only_deleted && present.is_none() {
+            return self.compare_unreadable(&then, &now).await;
         }
         if only_deleted {
             return Ok(());
@@ -160,6 +167,26 @@ impl Selection<'_> {
             return Ok(());
         }
         self.add(&then, &object, Some(&now), revision).await
+    }
+
+    /// Decides on a key that exists, for `--only-deleted`, if one of its values cannot be read.
+    async fn compare_unreadable(
+        &mut self,
+        then: &KeyValue,
+        now: &KeyValue,
+    ) -> Result<(), CliError> {
+        if self.cluster.path_of(&then.key).await?.is_none_or(|it| it.starts_with("leases/")) {
+            return Ok(());
+        }
+        if now.create_revision != then.create_revision {
+            self.report.add_omission(&then.key, Fate::Keep, CREATED_ANEW);
+            return Ok(());
+        }
+        let readable = self.cluster.readable(now, self.past.header.revision).await?;
+        if Manifest::of(&readable.value).is_ok_and(|it| it.is_uninstalled_release()) {
+            self.add_unreadable(then, Some(now)).await?;
+        }
+        Ok(())
     }
 
     /// The last version before its deletion began, made readable, and a revision that had it.

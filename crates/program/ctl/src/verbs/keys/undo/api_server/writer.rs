@@ -19,6 +19,7 @@ use super::{
     resources::{Resource, await_established},
     selection::reason_to_skip,
     volumes::{self, Rebinding},
+    ways_out::{RAW_UNDO, reason, unserved},
 };
 use crate::verbs::keys::undo::{
     UndoArgs,
@@ -28,7 +29,6 @@ use crate::verbs::keys::undo::{
 
 /// A dry run needs its namespace to exist. This one always does, and is nearly empty.
 const STAND_IN_NAMESPACE: &str = "kube-public";
-const RAW_UNDO: &str = "undo this key without --kubeconfig, and then apply this plan";
 
 /// The outcome of a task.
 pub(super) struct Written {
@@ -188,7 +188,7 @@ impl Writer {
             return Ok(Written::new(fate, why));
         }
         if step.creates() {
-            return self.bring_back(resource, object, step.has_newer_claims).await;
+            return self.bring_back(step, resource, object).await;
         }
         let now = read(&self.cluster.store, step.key.to_vec()).await?.unwrap_or_default();
         if step.is_revision_reused(&now) {
@@ -216,9 +216,9 @@ impl Writer {
 
     async fn bring_back(
         &mut self,
+        step: &Step,
         resource: &Resource,
         mut object: Manifest,
-        has_newer_claims: bool,
     ) -> Result<Written, Stop> {
         let proxy = &self.cluster.proxy;
         let mut written = Written::new(Fate::BringBack, "");
@@ -246,7 +246,7 @@ impl Writer {
         if has_stand_in {
             sent.move_to(STAND_IN_NAMESPACE)?;
         }
-        let may_shrink = has_newer_claims || erasure::sets_replicas(&sent);
+        let may_shrink = step.has_newer_claims || erasure::sets_replicas(&sent);
         let is_checked = may_shrink && !self.may_erase_volumes && !has_stand_in;
         let mut reply = self.create(resource, &sent, self.is_dry || is_checked).await?;
         if is_checked && reply.status.is_success() {
@@ -258,7 +258,8 @@ impl Writer {
             let present = proxy.get(&object_path(resource, &sent)).await?;
             if present.status.is_success() {
                 // Controllers fill a new namespace at once, as with its default service account.
-                let is_placeholder = is_in_new_namespace && sent.class() == Kind::Passive;
+                let is_placeholder = (is_in_new_namespace && sent.class() == Kind::Passive)
+                    || self.cluster.has_placeholder(&step.key, &present).await?;
                 if !is_placeholder && !has_stand_in {
                     let met = self.meet(resource, sent, &present).await?;
                     // A claim that was created anew has got its old volume.
@@ -458,32 +459,6 @@ fn refusal(stop: Stop) -> Result<Written, CliError> {
     match stop {
         Stop::Refused(why) => Ok(Written::new(Fate::Refused, why)),
         Stop::Failed(error) => Err(error),
-    }
-}
-
-/// Why kube-apiserver has refused a write, and a way out where its status shows one.
-fn reason(reply: &Reply) -> String {
-    let way_out = if reply.status == StatusCode::BAD_REQUEST {
-        "; for an unknown field, add it to the definition, or save the object without it by \
-         --manifests"
-    } else if reply.status.is_server_error() {
-        "; if a webhook's server is gone, bring that back first, or delete the webhook's \
-         configuration and undo that too"
-    } else {
-        ""
-    };
-    reply.message() + way_out
-}
-
-fn unserved(object: &Manifest) -> String {
-    let why =
-        format!("kube-apiserver does not serve {} in {}", object.kind(), object.api_version());
-    if object.stage() == Stage::CustomResources {
-        format!("{why}: install its definition with that version")
-    } else if object.owners().is_empty() {
-        format!("{why}: {RAW_UNDO}")
-    } else {
-        format!("{why}: undo its owners' keys and this one without --kubeconfig")
     }
 }
 
