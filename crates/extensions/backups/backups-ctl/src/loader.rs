@@ -72,3 +72,23 @@ pub(crate) fn leave_file(from: &mut dyn Read, data_dir: &Path, name: &str) -> Re
     };
     write().with_context(|| format!("write {}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_disk::identity::initial_identity;
+
+    use super::*;
+
+    #[test]
+    fn member_without_regions_leaves_only_a_cluster_that_has_no_gate() {
+        let leaves = |names: &[&str], feature_level| {
+            let members = names.iter().map(|it| ((*it).to_owned(), vec![format!("http://{it}:1")]));
+            let identity = initial_identity("a", &members.collect(), "token").unwrap();
+            let id = identity.cluster_id;
+            let mut member = NewMember { feature_level, ..NewMember::new(identity) };
+            skip_regions(&mut member);
+            member.identity.cluster_id != id
+        };
+        assert!(leaves(&["a", "b"], 7) && !leaves(&["a", "b"], 8) && !leaves(&["a"], 7));
+    }
+}

@@ -311,18 +311,13 @@ impl Verifier<'_> {
         for (object, error) in progress.end(faults)? {
             report.record(name, Err(error).with_context(|| format!("read {object}")));
         }
-        match regions::offers(target, catalog)?.last() {
-            Some(newest) => {
-                report.record(
-                    name,
-                    self.restore_point(target, catalog, Goal::Time(*newest.times.end())),
-                );
-            }
-            None => {
-                let has_copy = regions.newest_base()?.is_some();
-                let outcome = if has_copy { Outcome::Failed } else { without_copy };
-                report.add(name, outcome, "the regions are not restorable".to_owned());
-            }
+        if let Some(newest) = regions::offers(target, catalog)?.last() {
+            let goal = Goal::Time(*newest.times.end());
+            report.record(name, self.restore_point(target, catalog, goal));
+        } else {
+            let has_copy = regions.newest_base()?.is_some();
+            let outcome = if has_copy { Outcome::Failed } else { without_copy };
+            report.add(name, outcome, "the regions are not restorable".to_owned());
         }
         Ok(())
     }

@@ -133,7 +133,7 @@ pub(super) fn plan(request: &Request, seen: &Observation) -> Result<Vec<Action>>
         Request::Restore(arguments) => plan.restore(arguments)?,
         Request::Stage(staging) => plan.stage(staging)?,
         Request::StagedBytes => {
-            plan.actions.push(Action::PrintStagedBytes(check_replaceable(seen)?))
+            plan.actions.push(Action::PrintStagedBytes(check_replaceable(seen)?));
         }
         Request::Room { bytes } => {
             plan.actions.push(Action::CheckRoom { data: check_replaceable(seen)?, bytes: *bytes });

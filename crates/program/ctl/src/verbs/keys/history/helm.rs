@@ -1,4 +1,4 @@
-//! Reads Helm's records: a Secret or a ConfigMap for each version of a release.
+//! Reads Helm's records: a `Secret` or a `ConfigMap` for each version of a release.
 //!
 //! Source: `pkg/storage/storage.go` and `pkg/action/uninstall.go` of helm/helm.
 
