@@ -150,5 +150,8 @@ mod undo_completeness;
 #[path = "programs/undo_control_plane.rs"]
 mod undo_control_plane;
 #[cfg(test)]
+#[path = "programs/undo_dependents.rs"]
+mod undo_dependents;
+#[cfg(test)]
 #[path = "programs/watchers.rs"]
 mod watchers;

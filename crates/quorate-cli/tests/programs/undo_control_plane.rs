@@ -20,12 +20,14 @@ use crate::undo::Member;
 const KUBECTL: &str = "#!/bin/sh\n[ \"$1\" = proxy ] || exec cat server\necho \"$@\" >arguments\n\
                        ln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
 /// Each kind with its resource and its version.
-const KINDS: [(&str, &str, &str); 12] = [
+const KINDS: [(&str, &str, &str); 14] = [
     ("RoleBinding", "rolebindings", "rbac.authorization.k8s.io/v1"),
     ("ServiceAccount", "serviceaccounts", "v1"),
     ("Service", "services", "v1"),
     ("HorizontalPodAutoscaler", "autoscalers", "autoscaling/v1"),
     ("Database", "databases", "example.com/v1"),
+    ("Deployment", "deployments", "apps/v1"),
+    ("ReplicaSet", "replicasets", "apps/v1"),
     ("StatefulSet", "statefulsets", "apps/v1"),
     ("Namespace", "namespaces", "v1"),
     ("ConfigMap", "configmaps", "v1"),

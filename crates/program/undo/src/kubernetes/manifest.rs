@@ -7,6 +7,7 @@
 //! Source: `meta/v1/generated.proto` of kubernetes/apimachinery, `core/v1/generated.proto` of
 //! kubernetes/api.
 
+mod rollout;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,8 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::rollout::GENERATION;
+pub use self::rollout::Rollout;
 use super::{
     Kind, Object, Owner, UNDO_MANAGER, definition, has_rare_encoding, json_object,
     links::manager_as_json,
@@ -48,7 +51,7 @@ const FORMER_LIFE: [Path; 7] = [
     (&[2, 1, 4], "/metadata/selfLink"),
     (&[2, 1, 5], "/metadata/uid"),
     RESOURCE_VERSION,
-    (&[2, 1, 7], "/metadata/generation"),
+    GENERATION,
     (&[2, 1, 8], "/metadata/creationTimestamp"),
     OWNERS,
     MANAGERS,
@@ -102,6 +105,7 @@ pub struct Manifest {
     body: Body,
     /// What was stored.
     former: Object,
+    generation: u64,
     owners: Vec<Owner>,
     managers: Vec<Value>,
 }
@@ -128,7 +132,7 @@ impl Manifest {
             body.list(OWNERS, |it| Owner::decode(it).ok(), |it| Owner::deserialize(it).ok());
         let managers = body.list(MANAGERS, manager_as_json, |it| Some(it.clone()));
         let (owners, managers) = owners.zip(managers).ok_or("it is damaged")?;
-        let mut this = Self { body, former, owners, managers };
+        let mut this = Self { generation: body.number(GENERATION), body, former, owners, managers };
         FORMER_LIFE.into_iter().try_for_each(|path| this.body.set(path, None))?;
         if this.former.kind == Kind::Claim {
             this.body.remove_annotations(&BINDING_ANNOTATIONS)?;

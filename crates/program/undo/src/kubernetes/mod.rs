@@ -28,7 +28,7 @@ pub use self::{
     definition::Definition,
     erasure::endangered_claim,
     links::{NewUids, Owner, Relink, UNDO_MANAGER},
-    manifest::{Manifest, Skip},
+    manifest::{Manifest, Rollout, Skip},
     namespace::Namespace,
     object::{Kind, Object, is_terminating},
     view::View,

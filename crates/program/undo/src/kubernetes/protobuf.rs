@@ -147,6 +147,16 @@ pub(super) fn field_at<'a>(message: &'a [u8], path: &[u64]) -> Result<&'a [u8], 
     path.iter().try_fold(message, |message, number| Ok(bytes_of(&fields(message)?, *number)))
 }
 
+/// The number at a path of numbers.
+pub(super) fn number_at(message: &[u8], path: &[u64]) -> Option<u64> {
+    let (wanted, outer) = path.split_last()?;
+    let fields = fields(field_at(message, outer).ok()?).ok()?;
+    match fields.iter().rfind(|(number, _)| number == wanted)? {
+        (_, Wire::Number(number)) => Some(*number),
+        (_, Wire::Bytes(_)) => None,
+    }
+}
+
 fn message(
     fields: &[Field<'_>],
     schema: Schema,

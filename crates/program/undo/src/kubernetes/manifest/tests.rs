@@ -105,3 +105,91 @@ fn object_keeps_its_other_owners_and_only_a_claim_loses_the_pod_that_condemns_it
     };
     assert_eq!(uids(&["old", "new", "third"]), ["new", "third"]);
 }
+
+/// A workload of generation 2 in JSON, and in protobuf with these fields of numbers or texts.
+fn rollouts(kind: &str, fields: &[(&[u64], &str, Value)]) -> [Rollout; 2] {
+    let mut json = json!({});
+    let mut envelope = Vec::new();
+    let head: [(&[u64], _, _); 3] = [
+        (&[1, 1], "apiVersion", json!("apps/v1")),
+        (&[1, 2], "kind", json!(kind)),
+        (&[2, 1, 7], "metadata/generation", json!(2)),
+    ];
+    for (numbers, names, value) in head.iter().chain(fields) {
+        *names.split('/').fold(&mut json, |it, name| &mut it[name]) = value.clone();
+        let (last, outer) = numbers.split_last().unwrap();
+        let tag = u32::try_from(*last).unwrap();
+        let mut message = field_at(&envelope, outer).unwrap().to_vec();
+        if let Value::String(text) = value {
+            prost::encoding::string::encode(tag, text, &mut message);
+        } else {
+            prost::encoding::uint64::encode(tag, &value.as_u64().unwrap_or(1), &mut message);
+        }
+        envelope = with_items(&envelope, outer, &[&message]).unwrap();
+    }
+    [json.to_string().into_bytes(), [ENVELOPE_MAGIC, &envelope].concat()]
+        .map(|it| Manifest::of(&it).unwrap().rollout())
+}
+
+#[test]
+fn rollout_is_settled_only_if_the_status_shows_no_other_pods() {
+    let replicas = ["status/replicas", "status/updatedReplicas"];
+    let scheduled = ["status/currentNumberScheduled", "status/updatedNumberScheduled"];
+    for (kind, numbers, [pods, updated], unsettled) in [
+        ("Deployment", [1, 2, 3], replicas, Rollout::InReplicaSets),
+        ("StatefulSet", [1, 2, 5], replicas, Rollout::InPods),
+        ("DaemonSet", [5, 1, 6], scheduled, Rollout::InPods),
+    ] {
+        let of = |counts: [u64; 3]| {
+            let paths = numbers.map(|it| [2, 3, it]);
+            let names = ["status/observedGeneration", pods, updated];
+            rollouts(kind, &[0, 1, 2].map(|it| (&paths[it][..], names[it], json!(counts[it]))))
+        };
+        assert_eq!([[2, 3, 2], [1, 3, 3]].map(of), [[unsettled; 2]; 2], "{kind}");
+        let settled = [[2, 3, 3], [1, 0, 0], [0, 3, 0]];
+        assert_eq!(settled.map(of), [[Rollout::Settled; 2]; 3], "{kind}");
+    }
+    let paused = rollouts("Deployment", &[(&[2, 2, 7], "spec/paused", json!(true))]);
+    assert_eq!(paused, [Rollout::InReplicaSets; 2]);
+}
+
+#[test]
+fn partition_holds_a_rollout_back_even_without_pods() {
+    let of = |(partition, observed, current): (u64, u64, &str)| {
+        let fields: [(&[u64], _, _); 4] = [
+            (&[2, 2, 7, 2, 1], "spec/updateStrategy/rollingUpdate/partition", json!(partition)),
+            (&[2, 3, 1], "status/observedGeneration", json!(observed)),
+            (&[2, 3, 6], "status/currentRevision", json!(current)),
+            (&[2, 3, 7], "status/updateRevision", json!("new")),
+        ];
+        rollouts("StatefulSet", &fields)
+    };
+    assert_eq!([(1, 2, "old"), (1, 1, "new")].map(of), [[Rollout::InPods; 2]; 2]);
+    assert_eq!([(0, 2, "old"), (1, 2, "new")].map(of), [[Rollout::Settled; 2]; 2]);
+}
+
+#[test]
+fn dependent_returns_with_its_owner_unless_it_was_ending_or_has_left() {
+    let web = core("Web", &json!({ "uid": "w" }));
+    let set = |uid, deletion: Option<&str>| {
+        let owners = [owner("Web", "web", uid)];
+        core("Set", &json!({ "ownerReferences": owners, "deletionTimestamp": deletion }))
+    };
+    let [owned, left] = ["w", "x"].map(|it| set(it, None));
+    let ending = set("x", Some("now"));
+    let presents = [None, Some(&owned), Some(&ending), Some(&left)];
+    assert_eq!(presents.map(|it| owned.returns_with(&web, it)), [true, true, true, false]);
+    assert!(!left.returns_with(&web, None) && !set("w", Some("now")).returns_with(&web, None));
+}
+
+#[test]
+fn ephemeral_claim_is_named_after_the_pod_that_controls_it() {
+    let is_ephemeral = |kind, name: &str, controller| {
+        let owners = [owner(controller, "db-0", "p")];
+        core(kind, &json!({ "name": name, "ownerReferences": owners })).ephemeral_pod() == Some("p")
+    };
+    let claim = "PersistentVolumeClaim";
+    let names = ["db-0-tmp", "other", "db-0-data-db-0"];
+    assert_eq!(names.map(|it| is_ephemeral(claim, it, "Pod")), [true, false, false]);
+    assert!(!is_ephemeral(claim, "db-0-tmp", "Db") && !is_ephemeral("Secret", "db-0-tmp", "Pod"));
+}

@@ -95,6 +95,9 @@ pub(super) struct Step {
     /// It is a custom resource, and its namespace has claims that are newer than its value.
     #[prost(bool, tag = "11")]
     pub(super) has_newer_claims: bool,
+    /// A controller owns it, and would not derive it again.
+    #[prost(bool, tag = "12")]
+    pub(super) is_needed_by_owner: bool,
 }
 
 impl Step {

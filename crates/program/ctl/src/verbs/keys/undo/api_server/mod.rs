@@ -14,6 +14,7 @@ mod links;
 mod manifests;
 mod report;
 mod resources;
+mod rollout;
 mod run;
 mod selection;
 mod volumes;

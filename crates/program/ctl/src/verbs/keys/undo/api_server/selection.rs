@@ -1,5 +1,7 @@
 //! Chooses the old objects of a plan.
 
+mod dependents;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_cli_common::{
@@ -48,6 +50,10 @@ struct Selection<'a> {
     returning: BTreeSet<String>,
     /// The present objects that have owners and no step, each with those owners' UIDs.
     dependents: BTreeMap<Vec<u8>, Vec<String>>,
+    /// The keys that were planned along with their Deployments.
+    replica_sets: BTreeSet<Vec<u8>>,
+    /// The claims of ephemeral volumes, each with its pod's former UID.
+    ephemeral_claims: Vec<(String, Step)>,
 }
 
 /// Saves the old objects that differ from the present, and reports those that are left alone.
@@ -75,13 +81,15 @@ pub(super) async fn make_plan(
         newer_keys: BTreeMap::new(),
         returning: BTreeSet::new(),
         dependents: BTreeMap::new(),
+        replica_sets: BTreeSet::new(),
+        ephemeral_claims: Vec::new(),
     };
     let mut old = past.scan(scope.range())?;
     let mut present = selection.present(scope.range());
     let progress = ProgressReporter::begin("compare", ProgressUnit::Items("keys"), None);
     while let Some((key, then, now)) = next_of_both(&mut old, &mut present, false).await? {
         progress.add(1);
-        if !scope.covers(&key, then.as_ref()) {
+        if !scope.covers(&key, then.as_ref()) || selection.replica_sets.contains(&*key) {
             continue;
         }
         selection.note_dependent(now.as_ref());
@@ -92,6 +100,7 @@ pub(super) async fn make_plan(
         }
     }
     selection.add_companions().await?;
+    selection.add_ephemeral_claims()?;
     selection.add_survivors().await?;
     progress.finish();
     Ok(selection.plan.finish()?)
@@ -234,6 +243,12 @@ impl Selection<'_> {
                 self.report.add_omission(&then.key, Fate::Skip, why);
             }
             return Ok(());
+        }
+        if self.defers(then, object) {
+            return Ok(());
+        }
+        if now.is_none() {
+            self.add_replica_sets(&then.key, object, revision).await?;
         }
         let mut step = step_of(then).over(now);
         if let Some(prefix) = object.companions(&then.key) {

@@ -17,6 +17,7 @@ use super::{
     links,
     report::Fate,
     resources::{Resource, await_established},
+    rollout,
     selection::reason_to_skip,
     volumes::{self, Rebinding},
     ways_out::{RAW_UNDO, reason, unserved},
@@ -183,11 +184,14 @@ impl Writer {
             return Ok(Written::to_link());
         }
         // The preview may have been unable to read it.
-        if let Some(why) = reason_to_skip(&object, !step.creates()) {
+        if let Some(why) = reason_to_skip(&object, !step.creates())
+            && !step.is_needed_by_owner
+        {
             let fate = if object.is_terminating() { Fate::Refused } else { Fate::Skip };
             return Ok(Written::new(fate, why));
         }
         if step.creates() {
+            rollout::check(&self.cluster.proxy, &object_path(resource, &object), &object).await?;
             return self.bring_back(step, resource, object).await;
         }
         let now = read(&self.cluster.store, step.key.to_vec()).await?.unwrap_or_default();
