@@ -288,7 +288,7 @@ impl Selection<'_> {
     ) -> Result<(), CliError> {
         match self.cluster.path_of(&then.key).await? {
             Some(path) if path.starts_with("leases/") => {
-                self.report.add(&then.key, Fate::Skip, LOCK)
+                self.report.add(&then.key, Fate::Skip, LOCK);
             }
             None if Object::of(&then.value).is_none() => {
                 let why = "it is no key of Kubernetes: undo it without --kubeconfig";

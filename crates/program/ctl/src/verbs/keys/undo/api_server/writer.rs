@@ -234,7 +234,7 @@ impl Writer {
             match volumes::reserve(proxy, &object, &volume, &self.query(self.is_dry)).await? {
                 Rebinding::Needless => {}
                 Rebinding::Gone => {
-                    written.note = format!("its volume {volume} does not exist: undo that too")
+                    written.note = format!("its volume {volume} does not exist: undo that too");
                 }
                 Rebinding::Reserved(manifest) => {
                     written.note = format!("it is bound to its volume {volume} again");
