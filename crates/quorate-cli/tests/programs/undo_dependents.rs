@@ -50,7 +50,8 @@ fn replica_sets_return_before_a_paused_deployment_and_no_other() {
 fn unfinished_rollout_is_refused_until_the_former_object_is_back() {
     let plane = ControlPlane::start();
     let key = "statefulsets/shop/db";
-    let set = json!({ "status": { "observedGeneration": 2, "replicas": 2, "updatedReplicas": 1 } });
+    let set =
+        json!({ "status": { "observedGeneration": 2, "replicas": 2, "updateRevision": "b" } });
     plane.put(key, set.clone());
     let then = plane.member.revision();
     plane.delete(key);

@@ -12,6 +12,8 @@ use crate::kubernetes::{Kind, protobuf::number_at};
 
 pub(super) const GENERATION: Path = (&[2, 1, 7], "/metadata/generation");
 const PAUSED: Path = (&[2, 2, 7], "/spec/paused");
+const WANTED_REPLICAS: Path = (&[2, 2, 1], "/spec/replicas");
+const STRATEGY: Path = (&[2, 2, 7, 1], "/spec/updateStrategy/type");
 const PARTITION: Path = (&[2, 2, 7, 2, 1], "/spec/updateStrategy/rollingUpdate/partition");
 const CURRENT_REVISION: Path = (&[2, 3, 6], "/status/currentRevision");
 const UPDATE_REVISION: Path = (&[2, 3, 7], "/status/updateRevision");
@@ -48,24 +50,36 @@ impl Manifest {
             let [observed, pods, updated] = counts.map(|it| body.number(it));
             observed > 0 && pods > 0 && (updated < pods || observed < self.generation)
         };
-        // Even a pod that does not exist yet gets the earlier revision.
-        let is_partitioned = || {
-            let is_stale = (1..self.generation).contains(&body.number(OBSERVED));
-            body.number(PARTITION) > 0
-                && (is_stale || body.text(CURRENT_REVISION) != body.text(UPDATE_REVISION))
-        };
         match (self.group().as_str(), self.kind().as_str()) {
             ("apps", "Deployment")
                 if body.number(PAUSED) > 0 || may_have_other_pods(DEPLOYMENT) =>
             {
                 Rollout::InReplicaSets
             }
-            ("apps", "StatefulSet") if is_partitioned() || may_have_other_pods(STATEFUL_SET) => {
-                Rollout::InPods
-            }
+            ("apps", "StatefulSet") if self.has_other_revision() => Rollout::InPods,
             ("apps", "DaemonSet") if may_have_other_pods(DAEMON_SET) => Rollout::InPods,
             _ => Rollout::Settled,
         }
+    }
+
+    /// For a `StatefulSet`. Its counts alone would not tell, since a pod that is terminating is
+    /// counted as a replica, and not as an updated one.
+    fn has_other_revision(&self) -> bool {
+        let body = &self.body;
+        let [observed, pods, updated] = STATEFUL_SET.map(|it| body.number(it));
+        let is_stale = (1..self.generation).contains(&observed);
+        let has_two = body.text(CURRENT_REVISION) != body.text(UPDATE_REVISION);
+        if body.number(PARTITION) > 0 {
+            // Even a pod that does not exist yet gets the earlier revision.
+            return is_stale || has_two;
+        }
+        let has_lagging_pods = if body.text(STRATEGY) == "OnDelete" {
+            // Its current revision may be outdated, and a deletion may have taken its pods already.
+            updated < pods || (has_two && updated < body.number(WANTED_REPLICAS))
+        } else {
+            has_two && updated < pods
+        };
+        observed > 0 && (has_lagging_pods || (is_stale && pods > 0))
     }
 
     /// The prefix of the `ReplicaSets` among which are those that must return before this object,

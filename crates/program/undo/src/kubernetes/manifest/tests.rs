@@ -137,7 +137,6 @@ fn rollout_is_settled_only_if_the_status_shows_no_other_pods() {
     let scheduled = ["status/currentNumberScheduled", "status/updatedNumberScheduled"];
     for (kind, numbers, [pods, updated], unsettled) in [
         ("Deployment", [1, 2, 3], replicas, Rollout::InReplicaSets),
-        ("StatefulSet", [1, 2, 5], replicas, Rollout::InPods),
         ("DaemonSet", [5, 1, 6], scheduled, Rollout::InPods),
     ] {
         let of = |counts: [u64; 3]| {
@@ -151,6 +150,41 @@ fn rollout_is_settled_only_if_the_status_shows_no_other_pods() {
     }
     let paused = rollouts("Deployment", &[(&[2, 2, 7], "spec/paused", json!(true))]);
     assert_eq!(paused, [Rollout::InReplicaSets; 2]);
+}
+
+#[test]
+fn stateful_set_is_unfinished_by_its_revisions_and_not_by_a_terminating_pod() {
+    let is_unfinished = |(strategy, current, counts): (&str, &str, [u64; 3])| {
+        let fields: [(&[u64], _, _); 7] = [
+            (&[2, 2, 1], "spec/replicas", json!(3)),
+            (&[2, 2, 7, 1], "spec/updateStrategy/type", json!(strategy)),
+            (&[2, 3, 1], "status/observedGeneration", json!(counts[0])),
+            (&[2, 3, 2], "status/replicas", json!(counts[1])),
+            (&[2, 3, 5], "status/updatedReplicas", json!(counts[2])),
+            (&[2, 3, 6], "status/currentRevision", json!(current)),
+            (&[2, 3, 7], "status/updateRevision", json!("new")),
+        ];
+        let [stored, json] = rollouts("StatefulSet", &fields);
+        assert_eq!(stored, json);
+        stored == Rollout::InPods
+    };
+    let [rolling, held] = ["RollingUpdate", "OnDelete"];
+    let unfinished = [
+        (rolling, "old", [2, 3, 2]),
+        (rolling, "new", [1, 3, 3]),
+        (held, "new", [2, 3, 2]),
+        (held, "old", [2, 0, 0]),
+    ];
+    assert_eq!(unfinished.map(is_unfinished), [true; 4]);
+    let finished = [
+        (rolling, "new", [2, 3, 2]),
+        (rolling, "old", [2, 3, 3]),
+        (rolling, "old", [1, 0, 0]),
+        (rolling, "old", [0, 3, 0]),
+        (held, "old", [2, 3, 3]),
+        (held, "new", [2, 0, 0]),
+    ];
+    assert_eq!(finished.map(is_unfinished), [false; 6]);
 }
 
 #[test]
