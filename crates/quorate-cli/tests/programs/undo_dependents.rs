@@ -91,3 +91,15 @@ fn ephemeral_claim_returns_only_with_its_pod() {
     ];
     assert_eq!(plane.writes(), expected);
 }
+
+#[test]
+fn object_that_is_changed_back_gets_its_former_field_managers() {
+    let plane = ControlPlane::start();
+    let managers = json!([{ "manager": "helm" }]);
+    let key = "configmaps/shop/app";
+    plane.put(key, json!({ "data": "old", "metadata": { "managedFields": managers } }));
+    let then = plane.member.revision();
+    plane.put(key, json!({ "data": "new" }));
+    plane.member.ctl(command_of(&plane.preview(then, "")));
+    assert_eq!(plane.object(key)["metadata"]["managedFields"], managers);
+}
