@@ -98,7 +98,8 @@ async fn lost_managers(
     let (kept, lost): (Vec<_>, Vec<_>) =
         named.partition(|it| answered.has_manager(text(it, "/manager")));
     let Cluster { proxy, resources, .. } = cluster;
-    let (own, kind) = (former.api_version(), former.kind());
+    let own = former.api_version();
+    let kind = former.kind();
     let mut notes = Vec::new();
     for manager in lost {
         let version = version_of(manager, &own);
