@@ -62,6 +62,9 @@ def story(cluster: Cluster) -> None:
     request = cluster.home / "request.pem"
     cluster.run("openssl", "req", "-new", "-key", cluster.home / "key.pem", "-subj", "/CN=sample", "-out", request)
     objects = samples(request.read_bytes())
+    # A controller manager that is still starting deletes Endpoints that have no Service.
+    create(cluster, next(it for it in objects if it["kind"] == "Namespace"))
+    create(cluster, {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "external"}, "spec": {"ports": [{"port": 80}]}})
     paths = {it["kind"] if it["apiVersion"] != "events.k8s.io/v1" else "NewerEvent": create(cluster, it) for it in objects}
     until(lambda: ("example.com/v1", "Widget") in stored_kinds(cluster), "discovery", WAIT_SECONDS)
     listed = stored_kinds(cluster)
