@@ -27,7 +27,7 @@ from typing import Any
 
 from harness.processes import member_flags, spawn, until
 
-LINK = ["tbf", "rate", "100mbit", "burst", "64kb", "latency", "20ms"]
+LINK = ["tbf", "rate", "200mbit", "burst", "64kb", "latency", "20ms"]
 # The network exists only between the job's two namespaces. Each client calls the members at an address of its own.
 NETWORK = "10.75.0"
 PORTS = (2379, 2381, 2383)
@@ -244,6 +244,8 @@ def new_namespace() -> Iterator[str]:
             raise OSError(ctypes.get_errno(), "no network namespace: run as root")
         try:
             run("ip", "link", "set", "lo", "up")
+            # Under BBR, a client that was paused may get 2 % of the link, so its answer outlasts the member's drain.
+            Path("/proc/sys/net/ipv4/tcp_congestion_control").write_text("reno")
             with open("/proc/thread-self/ns/net") as inner:
                 yield f"/proc/{os.getpid()}/fd/{inner.fileno()}"
         finally:
