@@ -123,7 +123,7 @@ impl TableFile {
     #[cold]
     pub(crate) fn report(&self, fault: Fault, keys: Span<'_>) -> Error {
         let (offset, what) = match fault {
-            // The read is repeated on another thread, and nobody sees this error, so it is not
+            // The read is repeated on another thread, and this error is discarded, so it is not
             // worth formatting a path.
             Fault::Io(source)
                 if source.kind() == io::ErrorKind::WouldBlock && disk_wait::is_refused() =>

@@ -3,7 +3,7 @@
 use super::Manifest;
 
 impl Manifest {
-    /// Whether Kubernetes has created it, and nobody has changed it, so that its replacement loses
+    /// Whether Kubernetes has created it, and it is still unchanged, so that its replacement loses
     /// nothing. `key_version` is the store's count of its key's writes.
     pub fn is_placeholder(&self, key_version: i64) -> bool {
         let is_automatic = matches!(

@@ -20,7 +20,7 @@ pub(super) fn bytes_below(directory: &Path) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Fails unless the disk of `data`, which may not exist yet, has `bytes` above its member's reserve.
+/// Fails unless the disk of `data`, which may not exist yet, has `bytes` above the reserve.
 pub(super) fn check(data: &Path, bytes: u64, configuration: &Configuration) -> Result<()> {
     let existing = data.ancestors().find(|it| it.exists()).unwrap_or(data);
     let disk = rustix::fs::statvfs(existing).with_context(|| format!("read {}", data.display()))?;
