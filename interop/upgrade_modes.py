@@ -118,8 +118,7 @@ class Upgrade:
         self.await_writes("before the upgrade")
         for build in (self.binary, self.before, self.binary):
             self.roll(build)
-        # A Byzantine-safe cluster has no feature levels.
-        for cluster in self.clusters if self.world.consensus != "bft" else ():
+        for cluster in self.clusters:
             assert f"feature level {NEWEST_LEVEL}\n" in cluster.ctl("upgrade", "finalize", NEWEST_LEVEL)
         self.await_writes("at the end")
         for writer in self.writers:

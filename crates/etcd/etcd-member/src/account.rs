@@ -87,6 +87,9 @@ pub trait Account: Any + Debug + Send + Sync {
     /// Refuses by name a client's command that would rewrite too much of the state as it is now.
     fn check_rewrite(&self, command: &Command) -> Result<(), ServerError>;
 
+    /// Whether the backup that the cluster was restored from had certified commits.
+    fn inherits_certified_commits(&self) -> bool;
+
     /// The alarms for the member's status.
     fn alarms(&self) -> Vec<String>;
 }

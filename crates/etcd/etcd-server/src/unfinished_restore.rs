@@ -42,6 +42,16 @@ pub(crate) fn admit_client(shared: &Shared) -> Result<(), ServerError> {
     if fact.awaits_members { Err(refusal(shared, fact)) } else { Ok(()) }
 }
 
+/// Refuses a client until a majority has signed the state, if the backup had certified commits.
+pub(crate) fn admit_if_certified(shared: &Shared) -> Result<(), ServerError> {
+    let inherits = shared.account.as_ref().is_some_and(|it| it.inherits_certified_commits());
+    if inherits && !shared.certified.has_certificate() {
+        let why = "commits are not certified again yet; see `quorate ctl doctor`";
+        return Err(ServerError::RestoreUnfinished(why.to_owned()));
+    }
+    Ok(())
+}
+
 /// Refuses an operator's change of the fact, unless it only gives up the regions.
 pub(crate) fn check_change(shared: &Shared, change: &SettingChange) -> Result<(), ServerError> {
     let now = shared.state.reader.load().unfinished_restore();

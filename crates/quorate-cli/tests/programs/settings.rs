@@ -94,6 +94,46 @@ fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
 }
 
 #[test]
+fn protected_retention_stops_a_clients_compaction() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let flags = "--protect-retention --auto-compaction-retention=1h";
+    let _server = Program::server(home.path(), "a", port, flags);
+    let at = &local_url(port);
+    ctl_at_last(at, &["get", "k"]);
+    for _ in 2..=9 {
+        run(at, "put k v").unwrap();
+    }
+    let oldest = || (2..=9).find(|it| run(at, &format!("get k --rev {it}")).is_ok()).unwrap();
+    run(at, "compaction 9 --physical").unwrap();
+    assert_refused(at, "compaction 10", "future revision");
+    assert_eq!(oldest(), 2);
+
+    // Automatic compaction looks when the setting changes, and then not for five minutes.
+    for line in ["retention 0", "mode revision", "retention 6 --force"] {
+        run(at, &format!("settings set auto-compaction-{line}")).unwrap();
+    }
+    quorate_test_support::wait_until("the automatic compaction", || oldest() == 3);
+    for _ in 10..=12 {
+        run(at, "put k v").unwrap();
+    }
+    assert_refused(at, "compaction 3", "has been compacted");
+    for (asked, left) in [(4, 4), (12, 6), (12, 6)] {
+        run(at, &format!("compaction {asked}")).unwrap();
+        assert_eq!(oldest(), left);
+    }
+    for line in
+        ["user add root:secret", "user grant-role root root", "user add ann:secret", "auth enable"]
+    {
+        run(at, line).unwrap();
+    }
+    assert_refused(at, "compaction 12 --user ann:secret", "permission denied");
+    run(at, "settings set auto-compaction-retention 0 --user root:secret").unwrap();
+    run(at, "compaction 12 --user root:secret").unwrap();
+    assert_refused(at, "get k --rev 11 --user root:secret", "has been compacted");
+}
+
+#[test]
 fn byzantine_safe_cluster_takes_a_change_at_every_member() {
     let home = tempfile::tempdir().unwrap();
     let names = ["a", "b", "c", "d"];
@@ -116,7 +156,7 @@ fn byzantine_safe_cluster_takes_a_change_at_every_member() {
     });
     for (line, wanted) in [
         ("set quota-backend-bytes 8GiB", "value 8GiB, from the members"),
-        ("set auto-compaction-retention 12h", "value 12h, from the setting of"),
+        ("set auto-compaction-retention 12h", "value 12h, from the cluster"),
         ("reset quota-backend-bytes", "value 3GiB, from the members"),
     ] {
         let shown = ctl_at_last(&all, &format!("settings {line}").split(' ').collect::<Vec<_>>());
@@ -125,5 +165,9 @@ fn byzantine_safe_cluster_takes_a_change_at_every_member() {
     assert_refused(&all, "settings set quota-backend-bytes 2", "confirm with --force");
     assert_refused(&all, "settings reset auto-compaction-mode", "confirm with --force");
     let (three, _) = all.rsplit_once(',').unwrap();
-    assert_refused(three, "settings set auto-compaction-retention 24h", "whenever it leads");
+    ctl_at_last(three, &["settings", "set", "auto-compaction-retention", "24h"]);
+    let unasked = all.rsplit(',').next().unwrap();
+    quorate_test_support::wait_until("the setting at the fourth member", || {
+        run(unasked, "settings").is_ok_and(|shown| shown.contains("value 24h, from the cluster"))
+    });
 }

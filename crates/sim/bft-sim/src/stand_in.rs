@@ -7,6 +7,8 @@ use quorate_random::mix;
 
 /// The id of every simulated cluster.
 pub const CLUSTER: u64 = 7;
+/// The description of a member in whose epoch signatures include a nonce.
+pub const WITH_NONCE: &str = "nonce";
 
 /// The key of the member with this id.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +25,10 @@ impl bft::Crypto for StandInKey {
 
     fn verify(&self, key: &[u8], statement: &[u8], signature: &[u8]) -> bool {
         key.try_into().is_ok_and(|key| keyed(u64::from_be_bytes(key), statement) == signature)
+    }
+
+    fn signs_with_nonce(&self, members: &[bft::Member]) -> bool {
+        members.iter().any(|member| member.info == WITH_NONCE)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use quorate_etcd_kv::{Setting, SettingRequest, auth::Caller};
+use quorate_etcd_kv::{AutoCompaction, Setting, SettingRequest, auth::Caller};
 
 use super::{LeaseTimeToLive, ServerError};
 use crate::feed::Feed;
@@ -27,6 +27,16 @@ pub trait BackendLayers: Send + Sync {
     /// [`ServerError::RestoreUnfinished`].
     fn admit_client(&self) -> Result<(), ServerError> {
         Ok(())
+    }
+
+    /// The retention in force, if clients' compactions must not cut into it.
+    fn protected_retention(&self) -> Option<AutoCompaction> {
+        None
+    }
+
+    /// The cluster's feature level, if its mode of consensus keeps that outside the key space.
+    fn feature_level(&self) -> Option<u8> {
+        None
     }
 
     /// The member's newest changes, if its mode of consensus offers them.

@@ -137,7 +137,7 @@ pub(crate) async fn txn_with_permit(
 }
 
 /// Discards history below a revision. A physical compaction is answered once this member has
-/// removed the data.
+/// removed the data. A protected [retention](super::retention) lowers the revision.
 ///
 /// # Errors
 /// Those of a proposal.
@@ -146,6 +146,10 @@ pub async fn compact(
     request: CompactionRequest,
 ) -> Result<CompactionResponse, ServerError> {
     front.audit(format_args!("compact {}", request.revision));
+    let Some(revision) = Box::pin(super::retention::clamp(front, request.revision)).await? else {
+        return Ok(CompactionResponse { header: Some(front.header()) });
+    };
+    let request = CompactionRequest { revision, ..request };
     let response = proposed!(front, Compaction, request);
     if request.physical {
         // The compaction is applied, so a failure of this wait must not look like a refusal.

@@ -19,6 +19,7 @@ pub mod maintenance;
 pub(crate) mod questions;
 pub mod range_stream;
 pub(crate) mod reflection;
+pub mod retention;
 pub mod settings;
 pub(crate) mod sites;
 pub mod snapshot;

@@ -2,7 +2,10 @@
 
 use quorate_etcd_proto::inspect::{UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest};
 
-use crate::{backend::ServerError, front::Front};
+use crate::{
+    backend::{ServerError, layers::BackendLayers},
+    front::Front,
+};
 
 /// Returns the feature level, and the build that every member runs.
 ///
@@ -15,7 +18,8 @@ pub async fn status(
     let members = front.backend.builds().await;
     front.check_user()?;
     let level = front.look_up(&(), |front, ()| front.backend.reader().feature_level());
-    let feature_level = level.await??.into();
+    let of_mode = front.backend.layers().and_then(BackendLayers::feature_level);
+    let feature_level = of_mode.unwrap_or(level.await??).into();
     Ok(UpgradeResponse { header: Some(front.header()), feature_level, members })
 }
 

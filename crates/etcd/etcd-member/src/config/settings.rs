@@ -139,6 +139,8 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// Automatic compaction of old revisions.
     pub auto_compaction: AutoCompaction,
+    /// A client's compaction stops at the retention in force (`--protect-retention`).
+    pub protects_retention: bool,
     /// How long a request waits at a member that is catching up, before it is refused
     /// (`--wait-cluster-ready-timeout`).
     pub cluster_ready_wait: Duration,
@@ -255,6 +257,7 @@ impl Default for ServerConfig {
             client_threads: 0,
             limits: Limits::default(),
             auto_compaction: AutoCompaction::Off,
+            protects_retention: false,
             cluster_ready_wait: Duration::from_secs(5),
             lease_checkpoint_interval: Duration::from_secs(CHECKPOINT_INTERVAL_SECONDS.into()),
             watch_progress_notify_interval: Duration::from_mins(10),

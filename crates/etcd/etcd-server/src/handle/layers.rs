@@ -7,7 +7,7 @@ use quorate_etcd_api::{
     feed::Feed,
     layers::BackendLayers,
 };
-use quorate_etcd_kv::Command;
+use quorate_etcd_kv::{AutoCompaction, Command};
 
 use super::Handle;
 use crate::{maintenance::file_compaction, unfinished_restore};
@@ -24,7 +24,12 @@ impl BackendLayers for Handle {
     }
 
     fn admit_client(&self) -> Result<(), ServerError> {
-        unfinished_restore::admit_client(&self.0)
+        unfinished_restore::admit_client(&self.0)?;
+        unfinished_restore::admit_if_certified(&self.0)
+    }
+
+    fn protected_retention(&self) -> Option<AutoCompaction> {
+        self.0.config.protects_retention.then(|| self.auto_compaction())
     }
 
     fn feed(&self) -> Option<&Feed> {

@@ -91,6 +91,11 @@ impl CertifiedState {
         self.reader.load().is_some()
     }
 
+    /// Whether a majority has signed the state that clients see.
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.queue.lock().shown.is_some()
+    }
+
     /// Holds back all that follows the `visible` state. At a start that state may be uncertified
     /// itself; no client is served before a first read has passed the queue.
     pub(crate) fn require(&self, visible: Arc<Reader>) {

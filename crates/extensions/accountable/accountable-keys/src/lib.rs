@@ -23,13 +23,26 @@ impl StatementSigner for MemberSigner {
     }
 }
 
-/// Checks certificates and signatures.
+/// Checks certificates and signatures. A revoked key is still certified here: the accountant and
+/// the auditor name such keys, so they take the root's revocations themselves.
 #[derive(Clone, Debug)]
 pub enum RootVerifier {
     /// Accepts every key that this root has certified.
     Offline(RootPublicKey),
     /// Accepts the keys of this member's cluster that its policy allows.
     Member(Box<MemberKeys>),
+}
+
+impl RootVerifier {
+    /// For an auditor that trusts `root`.
+    pub fn offline(root: &RootPublicKey) -> Self {
+        Self::Offline(root.without_revocations())
+    }
+
+    /// For the member with these keys.
+    pub fn member(keys: &MemberKeys) -> Self {
+        Self::Member(Box::new(MemberKeys { root: keys.root.without_revocations(), ..keys.clone() }))
+    }
 }
 
 /// The holder that a certificate names.

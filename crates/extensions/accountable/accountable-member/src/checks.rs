@@ -68,6 +68,10 @@ impl Account for AccountLink {
         Ok(())
     }
 
+    fn inherits_certified_commits(&self) -> bool {
+        self.inherited.certifies_from.is_some()
+    }
+
     fn alarms(&self) -> Vec<String> {
         self.alarms.lock().clone()
     }

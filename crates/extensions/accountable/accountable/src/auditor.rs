@@ -9,7 +9,7 @@ use crate::{
     chain::ChainHash,
     codec::EvidenceError,
     journal::{AUDITED_RECORDS_MAX, JournalRecord, read_up_to},
-    keyring::{Keyring, StatementVerifier},
+    keyring::{KeyState, Keyring, StatementVerifier},
     ledger::Ledger,
     proof::{Conviction, Misdeed, MisdeedProof},
     statement::{Signatory, SignedStatement},
@@ -26,6 +26,8 @@ pub struct AuditFindings {
     pub invalid: usize,
     /// The number of valid statements that were not compared, since their signer has too many.
     pub skipped: usize,
+    /// The number of statements and proofs that were left out, since their keys are revoked.
+    pub revoked: usize,
     /// The names of the members whose statements were seen.
     pub signers: BTreeSet<String>,
     /// The lowest index for which members of one cluster signed different hashes.
@@ -63,6 +65,11 @@ impl Auditor {
         }
     }
 
+    /// Leaves out all that the key of this revocation has signed. Call it before any journal.
+    pub fn revoke(&mut self, revocation: &[u8]) {
+        self.keyring.revoke(revocation);
+    }
+
     /// Takes the bytes of a journal.
     ///
     /// # Errors
@@ -89,6 +96,10 @@ impl Auditor {
 
     fn keep(&mut self, proof: MisdeedProof) -> bool {
         let Ok(conviction) = proof.verify(&self.keyring.verifier) else { return false };
+        if conviction.keys.iter().any(|key| self.keyring.state(key) == KeyState::Revoked) {
+            self.findings.revoked += 1;
+            return true;
+        }
         let key = (conviction.name().to_owned(), conviction.misdeed);
         self.proofs.entry(key).or_insert((conviction, proof));
         true
@@ -96,6 +107,10 @@ impl Auditor {
 
     fn compare(&mut self, signed: &SignedStatement) -> bool {
         let Ok(holder) = self.keyring.verify(signed) else { return false };
+        if self.keyring.state(&holder) == KeyState::Revoked {
+            self.findings.revoked += 1;
+            return true;
+        }
         let body = &signed.body;
         let name = holder.name;
         let signer = (holder.cluster, name.clone(), body.by);

@@ -1,4 +1,4 @@
-//! `auth require-signatures` and `auth revoke-key`.
+//! An administrator's verbs: `auth require-signatures`, `auth revoke-key` and `upgrade finalize`.
 
 use std::path::PathBuf;
 
@@ -46,6 +46,10 @@ pub(crate) async fn run(session: &Session, verb: AuthVerb) -> Result<(), CliErro
             Ok(output::line(format_args!("Key of {user} revoked"))?)
         }
     }
+}
+
+pub(crate) async fn raise_level(session: &Session, level: u32) -> Result<(), CliError> {
+    Ok(signer(session)?.raise_level(level).await.map_err(CallError::from)?)
 }
 
 fn signer(session: &Session) -> Result<&quorate_etcd_signed::Client, CliError> {

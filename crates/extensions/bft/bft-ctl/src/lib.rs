@@ -31,6 +31,7 @@ pub static EXTENSION: Extension = Extension {
             change: |session, flag, text, is_forced| {
                 Box::pin(settings::change(session, flag, text, is_forced))
             },
+            raise_level: |session, level| Box::pin(auth::raise_level(session, level)),
         }),
         Hook::BftDirectories(BftDirectories {
             restore: directory::restore,

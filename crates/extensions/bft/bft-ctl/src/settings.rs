@@ -1,4 +1,4 @@
-//! The quota and automatic compaction with `--consensus bft`, where each member keeps its own.
+//! The quota and automatic compaction with `--consensus bft`, where a change goes to each member.
 //!
 //! Members' reports are not signed, and f of them may lie. So no single report decides a value.
 
@@ -176,11 +176,13 @@ pub(crate) async fn change(
     }
     let holders = survey.holders(flag, value.as_bytes());
     tell_who(&survey, &names, &holders);
+    let is_replicated = survey.reports().filter(|it| storage::are_replicated(it)).count() > liars;
+    let is_missed = holders.len() < count && !is_replicated;
     let why_not = if holders.len() < needed {
         Some(format!("{} members have it, and {needed} must", holders.len()))
     } else if quota.is_some() && survey.quota() != quota {
         Some("the members have not agreed on it yet".to_owned())
-    } else if quota.is_none() && holders.len() < count && session.signer.is_none() {
+    } else if quota.is_none() && is_missed && session.signer.is_none() {
         Some("a member that lacks it compacts by its old value whenever it leads".to_owned())
     } else {
         None
@@ -189,8 +191,7 @@ pub(crate) async fn change(
         let way_out = "repeat the command when every member is up and named in --endpoints";
         return Err(anyhow!("the change is not in force: {why}; {way_out}").into());
     }
-    let repeat =
-        if holders.len() < count { " Repeat the command when all members are up." } else { "" };
+    let repeat = if is_missed { " Repeat the command when all members are up." } else { "" };
     output::complain(format_args!("The change is in force.{repeat}"));
     let taken = |report: &&ProcessHealth| holders.contains(&report.member);
     let report = survey.reports().find(taken).cloned().unwrap_or_default();

@@ -23,6 +23,11 @@ pub trait Crypto {
     fn sign(&self, statement: &[u8]) -> Bytes;
     /// Whether the owner of `key` signed `statement`. Key and signature may be malformed.
     fn verify(&self, key: &[u8], statement: &[u8], signature: &[u8]) -> bool;
+    /// Whether the signatures of an epoch with these members include a nonce: the hash of the last
+    /// block before it. They then count in no other cluster, not even one with the same genesis.
+    fn signs_with_nonce(&self, _: &[Member]) -> bool {
+        false
+    }
 }
 
 impl<C: Crypto + ?Sized> Crypto for &C {
@@ -36,6 +41,10 @@ impl<C: Crypto + ?Sized> Crypto for &C {
 
     fn verify(&self, key: &[u8], statement: &[u8], signature: &[u8]) -> bool {
         (**self).verify(key, statement, signature)
+    }
+
+    fn signs_with_nonce(&self, members: &[Member]) -> bool {
+        (**self).signs_with_nonce(members)
     }
 }
 

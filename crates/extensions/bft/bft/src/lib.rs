@@ -30,7 +30,8 @@
 //! - **Checkpoints** are as in PBFT: a quorum signs the hash of the state at a height. An *anchor*
 //!   is such a certificate with those that ended all earlier epochs; see [`verify_anchor`].
 //! - **Members change by epochs.** The block that commits a quorum's approvals of one list is the
-//!   last of its epoch. The next epoch begins when that block's checkpoint is certified.
+//!   last of its epoch. The next epoch begins when that block's checkpoint is certified. That
+//!   block's hash can be the [nonce](Crypto::signs_with_nonce) of the next epoch's signatures.
 //!
 //! # Duties of the host
 //!

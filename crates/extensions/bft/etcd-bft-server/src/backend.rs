@@ -22,11 +22,12 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_disk::backup::Export;
 use quorate_etcd_kv::{
-    Command, HashKv, Reader, Reply, Setting, SettingChange, SettingRequest, auth::Caller,
+    AutoCompaction, Command, FEATURE_LEVEL_FIRST, HashKv, Reader, Reply, Setting, SettingChange,
+    SettingRequest, auth::Caller,
 };
 use quorate_etcd_proto::{
     etcdserverpb::{AlarmMember, Member},
-    inspect::RaftResponse,
+    inspect::{MemberBuild, RaftResponse},
 };
 use quorate_rpc::metrics::MetricsPage;
 use quorate_sorted::SharedSort;
@@ -34,7 +35,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     bootstrap::claims_on,
-    members::{Listing, id_from},
+    members::{FEATURE_LEVEL, Listing, finalized, id_from, is_finalized},
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
     settings,
     shared::{Approval, BftHandle, Shared, Submission},
@@ -50,6 +51,15 @@ const APPROVAL_POLL: Duration = Duration::from_millis(20);
 impl BackendLayers for BftHandle {
     fn lease_clock(&self) -> Option<&dyn LeaseClock> {
         Some(self)
+    }
+
+    fn protected_retention(&self) -> Option<AutoCompaction> {
+        let config = &self.0.config;
+        config.protects_retention.then(|| config.compaction_in_force(self.0.own_settings()))
+    }
+
+    fn feature_level(&self) -> Option<u8> {
+        Some(if self.is_finalized() { FEATURE_LEVEL } else { FEATURE_LEVEL_FIRST })
     }
 
     fn member_setting<'a>(
@@ -70,7 +80,8 @@ impl LeaseClock for BftHandle {
 }
 
 impl BftHandle {
-    /// Reads or changes a setting of this member alone.
+    /// Reads a setting, after the request's change. From the feature level on, that is this
+    /// member's vote for the value. Below it, the value counts at this member alone.
     pub(crate) async fn own_setting(
         &self,
         caller: Option<&Caller>,
@@ -87,9 +98,15 @@ impl BftHandle {
                 return Err(settings::unsigned());
             }
             self.refuse_member(caller, "a setting")?;
-            let (answerer, answer) = oneshot::channel();
-            self.0.tell(|inbox| inbox.settings.push((change, answerer)));
-            answer.await.unwrap_or(Err(ServerError::Timeout))?;
+            if self.is_finalized() {
+                let version = self.0.settings.lock().agreed_version(name);
+                let vote = Request::Setting(SettingChange { version, ..change });
+                self.order(vote, async { Ok(None) }).await?;
+            } else {
+                let (answerer, answer) = oneshot::channel();
+                self.0.tell(|inbox| inbox.settings.push((change, answerer)));
+                answer.await.unwrap_or(Err(ServerError::Timeout))?;
+            }
         }
         Ok(self.0.settings.lock().get(name))
     }
@@ -222,27 +239,7 @@ impl Backend for BftHandle {
         self.check_unsigned_approval(caller)?;
         let before = self.listed();
         let (id, next) = self.next_members(&before, change).await?;
-        self.reader().access(caller)?.root()?;
-        self.approve(Approval { before, next: next.clone(), deadline_ms: None }).await?;
-        // The approval executes no later than the first barrier. If it ends the epoch, the second
-        // is in the next one, which a removed member never sees.
-        let mut executed = Box::pin(async {
-            self.read_barrier().await?;
-            self.read_barrier().await
-        });
-        loop {
-            let outcome = timeout(APPROVAL_POLL, &mut executed).await;
-            let listed = self.listed();
-            if listed == next {
-                return Ok(id);
-            }
-            if let Ok(outcome) = outcome {
-                outcome?;
-                let members = listed.len();
-                let needed = members - liars_tolerated(members);
-                return Err(ServerError::AwaitsApprovals { needed, members });
-            }
-        }
+        self.approve_unsigned(caller, before, next).await.map(|()| id)
     }
 
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
@@ -305,8 +302,12 @@ impl Backend for BftHandle {
         Ok(())
     }
 
-    async fn raise_level(&self, _: Option<&Caller>, level: u32) -> Result<(), ServerError> {
-        Err(ServerError::LevelRefused(level, "--consensus bft has no feature levels".into()))
+    async fn builds(&self) -> Vec<MemberBuild> {
+        self.builds_of(&self.listed()).await
+    }
+
+    async fn raise_level(&self, caller: Option<&Caller>, level: u32) -> Result<(), ServerError> {
+        self.finalize(caller, level).await
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
@@ -368,7 +369,10 @@ impl BftHandle {
     }
 
     /// Refuses the callers that a lying member could be. Once signatures are required, that is any.
-    fn check_unsigned_approval(&self, caller: Option<&Caller>) -> Result<(), ServerError> {
+    pub(crate) fn check_unsigned_approval(
+        &self,
+        caller: Option<&Caller>,
+    ) -> Result<(), ServerError> {
         if self.0.outcomes.are_required.load(Relaxed) {
             return Err(unsigned());
         }
@@ -386,6 +390,36 @@ impl BftHandle {
             )));
         }
         Ok(())
+    }
+
+    /// Approves `next` in place of `before`, and tells whether that has completed the change.
+    pub(crate) async fn approve_unsigned(
+        &self,
+        caller: Option<&Caller>,
+        before: Vec<bft::Member>,
+        next: Vec<bft::Member>,
+    ) -> Result<(), ServerError> {
+        self.reader().access(caller)?.root()?;
+        self.approve(Approval { before, next: next.clone(), deadline_ms: None }).await?;
+        // The approval executes no later than the first barrier. If it ends the epoch, the second
+        // is in the next one, which a removed member never sees.
+        let mut executed = Box::pin(async {
+            self.read_barrier().await?;
+            self.read_barrier().await
+        });
+        loop {
+            let outcome = timeout(APPROVAL_POLL, &mut executed).await;
+            let listed = self.listed();
+            if listed == next {
+                return Ok(());
+            }
+            if let Ok(outcome) = outcome {
+                outcome?;
+                let members = listed.len();
+                let needed = members - liars_tolerated(members);
+                return Err(ServerError::AwaitsApprovals { needed, members });
+            }
+        }
     }
 
     pub(crate) async fn approve(&self, approval: Approval) -> Result<(), ServerError> {
@@ -427,7 +461,12 @@ impl BftHandle {
                 ))
             })
         };
-        let claims = tokio::task::spawn_blocking(ask).await.map_err(internal)??;
+        let (claims, has_level) = tokio::task::spawn_blocking(ask).await.map_err(internal)??;
+        if !has_level && self.is_finalized() {
+            return Err(ServerError::Refused(format!(
+                "the cluster is at feature level {FEATURE_LEVEL}: upgrade the new member first"
+            )));
+        }
         let key = claims.key.as_bytes();
         if self.0.origin.genesis.members.iter().any(|initial_member| initial_member.key == key) {
             return Err(ServerError::Refused("an initial member's key cannot join again".into()));
@@ -492,7 +531,7 @@ pub(crate) fn members_after(
         return Err(ServerError::Refused(why));
     }
     next.shared_sort_by_key(|member| member.id);
-    Ok((id, next))
+    Ok((id, if is_finalized(before) { finalized(&next) } else { next }))
 }
 
 /// The members as etcd's API lists them, with the client URLs that `reader` has.

@@ -19,7 +19,7 @@ use quorate_etcd_member::{ServerConfig, identity};
 use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
 
 use crate::{
-    members::{Listing, id_from},
+    members::{FEATURE_LEVEL, Listing, id_from},
     state::{BftDirectory, Certificates, Machine, Trust},
 };
 
@@ -84,6 +84,9 @@ struct Hello {
     /// As in the genesis.
     #[prost(bool, tag = "10")]
     requires_signatures: bool,
+    /// The feature level that its build supports; 0 up to release 0.5.0.
+    #[prost(uint32, tag = "11")]
+    level: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -113,9 +116,11 @@ impl Hello {
     }
 }
 
-/// The claims of the certificate in a hello, if this cluster's root has signed them.
-pub(crate) fn claims_on(hello: &[u8], keys: &MemberKeys) -> Result<KeyClaims> {
-    Ok(Hello::open(hello, keys)?.1)
+/// The claims of the certificate in a hello, if this cluster's root has signed them, and whether the
+/// member supports the feature level.
+pub(crate) fn claims_on(hello: &[u8], keys: &MemberKeys) -> Result<(KeyClaims, bool)> {
+    let (hello, claims) = Hello::open(hello, keys)?;
+    Ok((claims, hello.level >= FEATURE_LEVEL.into()))
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -214,6 +219,9 @@ impl BftOrigin {
     /// Gives a newly opened state machine what it needs to verify signed requests. A directory
     /// without a root is of an earlier release, and has run none.
     pub(crate) fn prepare(&self, machine: &mut Machine) {
+        if self.lacks_nonce() {
+            machine.require_nonce();
+        }
         if let Some(certificates) = self.certificates() {
             let trust = Trust { genesis: self.genesis_hash(), certificates };
             machine.trust(trust, self.requires_signatures);
@@ -253,6 +261,7 @@ impl BftOrigin {
             epoch,
             members: members.iter().map(|member| member.id).collect(),
             requires_signatures: self.requires_signatures,
+            level: FEATURE_LEVEL.into(),
         };
         hello.seal(keys)
     }
@@ -272,6 +281,11 @@ impl BftOrigin {
                 && hello.epoch > epoch
                 && !hello.members.contains(&self.record.id)
         })
+    }
+
+    /// Whether an earlier cluster with the same keys has the same genesis, as with release 0.1.4.
+    pub(crate) fn lacks_nonce(&self) -> bool {
+        self.genesis.members.iter().all(|member| Listing::of(member).nonce.is_empty())
     }
 
     /// This member in the genesis, if it is an initial member.
@@ -306,6 +320,8 @@ pub struct BftBootstrap {
     /// As in [`GenesisRecord`].
     restored: Bytes,
     requires_signatures: bool,
+    /// As in [`Hello`].
+    level: u32,
     /// Each listed member's id as an initial member, and its peer URLs, by name.
     listed: BTreeMap<String, (u64, Vec<String>)>,
     hellos: BTreeMap<String, (Hello, KeyClaims)>,
@@ -348,6 +364,7 @@ impl BftBootstrap {
             nonce: Bytes::copy_from_slice(&nonce),
             restored: restored.into_iter().flatten().collect(),
             requires_signatures: false,
+            level: if config.new_cluster_level >= FEATURE_LEVEL { FEATURE_LEVEL.into() } else { 0 },
             listed,
             hellos: BTreeMap::new(),
         })
@@ -366,8 +383,8 @@ impl BftBootstrap {
     pub fn hello(&self) -> Result<Vec<u8>> {
         let nonce = self.nonce.clone();
         let restored = self.restored.clone();
-        let Self { checkpoint_blocks, requires_signatures, .. } = *self;
-        Hello { checkpoint_blocks, nonce, restored, requires_signatures, ..Hello::default() }
+        let Self { checkpoint_blocks, requires_signatures, level, .. } = *self;
+        Hello { checkpoint_blocks, nonce, restored, requires_signatures, level, ..Hello::default() }
             .seal(&self.keys)
     }
 
@@ -456,11 +473,17 @@ impl BftBootstrap {
     }
 
     fn build(&self) -> Bytes {
+        // An initial member of an earlier release must build the same genesis.
+        let level = self.hellos.values().map(|(hello, _)| hello.level).fold(self.level, u32::min);
         let member = |(name, (id, peer_urls)): (&String, &(u64, Vec<String>))| {
             let theirs = self.hellos.get(name).map(|(hello, claims)| (&hello.nonce, claims));
             let (nonce, claims) = theirs.unwrap_or((&self.nonce, self.keys.claims()));
-            let listing =
-                Listing { name: name.clone(), peer_urls: peer_urls.clone(), nonce: nonce.clone() };
+            let listing = Listing {
+                name: name.clone(),
+                peer_urls: peer_urls.clone(),
+                nonce: nonce.clone(),
+                level,
+            };
             let bft::Member { id, key, info } = listing.into_member(*id, claims.key.as_bytes());
             MemberRecord { id, key, info }
         };

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use quorate_bft as bft;
 use quorate_keys::signing::{SigningKey, VerifyingKey, sha256};
 
+use crate::members::is_finalized;
+
 /// The context that separates the engine's signatures from all others of the same key.
 const CONTEXT: &str = "quorate/bft/engine/1";
 /// How many parsed keys are kept.
@@ -61,5 +63,9 @@ impl bft::Crypto for MemberCrypto {
             parsed.insert(key.to_vec(), verifying);
         }
         parsed.get(key).is_some_and(|key| key.verify(CONTEXT, statement, signature).is_ok())
+    }
+
+    fn signs_with_nonce(&self, members: &[bft::Member]) -> bool {
+        is_finalized(members)
     }
 }

@@ -2,21 +2,25 @@
 
 use std::sync::{Arc, Weak};
 
-use quorate_bft::Refusal;
+use quorate_bft::{Member, Refusal};
 use quorate_duties::{
     BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, OwnedFile, SettingOrigin,
     Severity, SpaceUse, Subsystem, UnsafeStep,
     codes::{
         damage::MISDEED_PROVED,
         members::{ENTRIES_LOST, MEMBER_DOWN, NO_MAJORITY, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
-        process::CLOCK_SKEW,
+        process::{CLOCK_SKEW, PROTECTION_OFF},
     },
     span_text,
 };
 use quorate_etcd_api::{backend::Backend, examination::examine_key_space};
 use quorate_etcd_member::quota_text;
+use quorate_etcd_signed::wire::LEVEL_SETTING;
 
-use crate::shared::{BftHandle, Shared};
+use crate::{
+    members::{FEATURE_LEVEL, is_finalized},
+    shared::{BftHandle, Shared},
+};
 
 const FILES: &[OwnedFile] = &[OwnedFile {
     path: "bft",
@@ -32,6 +36,22 @@ const LOST_QUORUM: &str = "If they are lost for good, stop the others, run `quor
 const FREE_THE_DISKS: &str = "That member's disk is full. Give it space, or delete keys and run \
     `quorate ctl compaction REVISION`; the alarm then clears by itself.";
 const SIGN: &str = " Give these commands a user's key with --signing-key-file.";
+const LACKS_NONCE: &str = "Release 0.1.4 bootstrapped this cluster, so the signatures of \
+    an earlier cluster with the same keys count in it.";
+const FINALIZE: &str = "Upgrade all members, and run `quorate ctl upgrade finalize 8` \
+    with all of them in --endpoints.";
+
+/// Whether neither the genesis nor the epoch of `members` gives signatures a nonce.
+fn lacks_nonce(shared: &Shared, members: &[Member]) -> bool {
+    shared.origin.lacks_nonce() && !is_finalized(members)
+}
+
+/// Logs at a start what the doctor reports later.
+pub(crate) fn warn_without_nonce(shared: &Shared, members: &[Member]) {
+    if lacks_nonce(shared, members) {
+        tracing::warn!("{LACKS_NONCE} {FINALIZE}");
+    }
+}
 
 fn make_room(handle: &BftHandle) -> String {
     format!(
@@ -116,7 +136,13 @@ impl Subsystem for BftKeySpace {
             .iter()
             .filter(|it| refusals.contains_key(&(it.id, Refusal::Equivocation.name())));
         report.check("proposals", liars.map(|it| equivocated(&it.name)));
-        report.check("revoked keys", handle.revoked_members().iter().map(|it| revoked(it)));
+        let mut names = handle.revoked_members();
+        names.extend(handle.0.keys.is_revoked.then(|| handle.0.config.name.clone()));
+        report.check("revoked keys", names.iter().map(|it| revoked(it)));
+        let lacks_nonce = lacks_nonce(&handle.0, &handle.listed());
+        let finding =
+            || PROTECTION_OFF.finding(Severity::Warning, LACKS_NONCE).with_remedy(FINALIZE);
+        report.check("the nonce of signatures", lacks_nonce.then(finding));
     }
 
     /// A membership change needs the approval of a quorum, in which each member has a whole copy.
@@ -138,12 +164,19 @@ impl Subsystem for BftKeySpace {
         Some(BackupPart::Keys)
     }
 
-    /// This member's own values, and last the quota that the members agree on.
+    /// The values at this member, the quota that the members agree on, and the feature level once
+    /// it is reached.
     fn settings(&self) -> Vec<ClusterSetting> {
         let Some(shared) = self.0.upgrade() else { return Vec::new() };
         let [quota, mode, retention] = shared.config.storage_settings(shared.own_settings());
         let value = quota_text(shared.published.lock().quota_bytes);
         let agreed = ClusterSetting { value, origin: SettingOrigin::Members, ..quota.clone() };
-        vec![quota, mode, retention, agreed]
+        let level = is_finalized(&shared.published.lock().members).then(|| ClusterSetting {
+            name: LEVEL_SETTING.to_owned(),
+            value: FEATURE_LEVEL.to_string(),
+            flag: None,
+            origin: SettingOrigin::Members,
+        });
+        [quota, mode, retention, agreed].into_iter().chain(level).collect()
     }
 }

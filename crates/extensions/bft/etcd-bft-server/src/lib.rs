@@ -12,6 +12,8 @@
 //! - A snapshot is installed only if it has the digest that a quorum has signed.
 //! - Once the cluster requires signatures, only a user's signature names a caller, and a signed
 //!   request runs at most once. Before that, a member vouches for the users in its requests.
+//! - Below feature level 8, every block leaves the state that it leaves in release 0.5.0. From that
+//!   level on, such a member can verify no signature, so it applies no block.
 //! - Leases run on the agreed time of blocks, never on this member's clock.
 //!
 //! Each module imports only those listed after it:
@@ -21,6 +23,7 @@
 //! | `simulated` | a member without threads and files, for `quorate-bft-sim` |
 //! | `signed` | the client port; signed requests and this member's confirmations |
 //! | `liar` | a member that lies, for tests |
+//! | `level` | the members' builds, and the switch to the feature level |
 //! | `backend` | etcd's calls, and those that this mode refuses |
 //! | `node` | the loop |
 //! | `stopped` | a stopped member's data, for a backup |
@@ -33,7 +36,7 @@
 //! | `bootstrap` | how a member finds its genesis |
 //! | `approvals` | when a member gives and withdraws its approval of a change of the members |
 //! | `state` | the state machine, its digest and its files |
-//! | `settings` | this member's own quota and automatic compaction |
+//! | `settings` | the quota and automatic compaction at this member |
 //! | `log`, `request`, `members`, `crypto` | the engine's records, requests, members and keys |
 //! | `mutant` | the injected bugs |
 //!
@@ -47,6 +50,7 @@ mod crypto;
 mod duties;
 #[doc(hidden)]
 pub mod fuzz;
+mod level;
 #[cfg(any(feature = "mutants", test))]
 mod liar;
 mod log;

@@ -1,4 +1,7 @@
-//! A member's name and peer URLs in the engine's member list.
+//! A member's name and peer URLs in the engine's member list, and the feature level.
+//!
+//! The level is part of the list, so a quorum's approvals raise it and a new epoch begins with it.
+//! Every release counts those approvals alike.
 
 use bytes::Bytes;
 use prost::Message;
@@ -17,6 +20,27 @@ pub(crate) struct Listing {
     /// members of release 0.1.4, have none.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) nonce: Bytes,
+    /// [`FEATURE_LEVEL`] once the cluster has reached it, and 0 before.
+    #[prost(uint32, tag = "4")]
+    pub(crate) level: u32,
+}
+
+/// The mode's only feature level. From it on, signatures include a nonce, the settings are
+/// replicated, and a block's purge is bounded in bytes.
+pub(crate) const FEATURE_LEVEL: u8 = 8;
+
+/// Whether the epoch of these members is at [`FEATURE_LEVEL`].
+pub(crate) fn is_finalized(members: &[bft::Member]) -> bool {
+    members.iter().any(|member| Listing::of(member).level >= FEATURE_LEVEL.into())
+}
+
+/// The same members at [`FEATURE_LEVEL`].
+pub(crate) fn finalized(members: &[bft::Member]) -> Vec<bft::Member> {
+    let raised = |member: &bft::Member| {
+        let listing = Listing { level: FEATURE_LEVEL.into(), ..Listing::of(member) };
+        listing.into_member(member.id, &member.key)
+    };
+    members.iter().map(raised).collect()
 }
 
 impl Listing {

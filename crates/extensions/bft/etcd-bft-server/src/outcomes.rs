@@ -145,7 +145,11 @@ fn held_bytes(executed: &Executed) -> usize {
         Step::Read(action) => action.encoded_len(),
         Step::Setting(change) => change.encoded_len(),
         Step::ReadTxn(txn) => txn.encoded_len(),
-        Step::Done(_) | Step::Renewed(..) | Step::ChangeMembers(_) | Step::Adopted => 0,
+        Step::Done(_)
+        | Step::Renewed(..)
+        | Step::ChangeMembers(_)
+        | Step::Finalize
+        | Step::Adopted => 0,
     };
     let steps = executed.statement.iter().flat_map(|(_, steps)| steps);
     steps.map(|step| size_of::<Step>() + beside(step)).sum()

@@ -7,12 +7,12 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_bft::REQUEST_BYTES_MAX;
 use quorate_etcd_kv::{
-    COMMAND_VERSION_FIRST, Command,
-    auth::{AuthChange, AuthCommand},
+    COMMAND_VERSION_FIRST, Command, SettingChange,
+    auth::{AuthChange, AuthCommand, Caller, ROOT},
 };
 use quorate_etcd_proto::{
     authpb::User,
-    etcdserverpb::{RequestOp, TxnRequest, request_op},
+    etcdserverpb::{CompactionRequest, RequestOp, TxnRequest, request_op},
 };
 
 const BARRIER: u8 = 0;
@@ -22,6 +22,8 @@ const ANNOUNCE: u8 = 3;
 const SIGNED: u8 = 16;
 const VIEW: u8 = 17;
 const PADDING: u8 = 18;
+const SETTING: u8 = 19;
+const AUTO_COMPACTION: u8 = 20;
 /// The low bits of the quota that a member announces while its disk is full. Released members drop
 /// unknown fields before they store an announcement, so a field of its own would split the state.
 const DISK_FULL_MARK: u64 = 0xf011;
@@ -87,9 +89,25 @@ pub enum Request {
     View([u8; 32]),
     /// Changes nothing. Its so many bytes bring the next checkpoint nearer.
     Padding(usize),
+    /// The origin's vote for a setting's value. It needs the feature level.
+    Setting(SettingChange),
+    /// An automatic compaction, which counts only while its setting has the version that it was
+    /// planned by. It needs the feature level.
+    AutoCompaction {
+        /// The version of the setting.
+        version: u64,
+        /// The revision to compact.
+        revision: i64,
+    },
 }
 
 impl Request {
+    /// A member's own compaction of `revision`.
+    pub(crate) fn compaction(revision: i64) -> Self {
+        let compaction = Command::Compaction(CompactionRequest { revision, physical: false });
+        Self::Command(Command::By(Caller::certified(ROOT), Box::new(compaction)).encode())
+    }
+
     /// Its bytes in a block.
     pub fn encode(&self, waiter: u64) -> Bytes {
         let (kind, body) = match self {
@@ -100,6 +118,10 @@ impl Request {
             Self::Signed(envelope) => (SIGNED, envelope.clone()),
             Self::Padding(bytes) => (PADDING, vec![0; *bytes].into()),
             Self::View(nonce) => (VIEW, Bytes::copy_from_slice(nonce)),
+            Self::Setting(change) => (SETTING, change.encode_to_vec().into()),
+            Self::AutoCompaction { version, revision } => {
+                (AUTO_COMPACTION, [version.to_be_bytes(), revision.to_be_bytes()].concat().into())
+            }
         };
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
         out.put_u8(kind);
@@ -112,6 +134,7 @@ impl Request {
     pub(crate) fn operations(&self) -> usize {
         match self {
             Self::Barrier | Self::Announce(_) | Self::Padding(_) => 1,
+            Self::Setting(_) | Self::AutoCompaction { .. } => 1,
             // A statement's operations are counted once it is verified.
             Self::Signed(_) | Self::View(_) => 1,
             Self::Command(command) => Command::operations(command),
@@ -136,6 +159,11 @@ impl Request {
             (SIGNED, _) => Some(Self::Signed(bytes.clone())),
             (PADDING, _) => Some(Self::Padding(bytes.len())),
             (VIEW, _) => (*bytes).try_into().ok().map(Self::View),
+            (SETTING, _) => SettingChange::decode(&*bytes).ok().map(Self::Setting),
+            (AUTO_COMPACTION, ([version, revision], [])) => Some(Self::AutoCompaction {
+                version: u64::from_be_bytes(*version),
+                revision: i64::from_be_bytes(*revision),
+            }),
             (RENEW, (ids, [])) => {
                 Some(Self::Renew(ids.iter().copied().map(i64::from_be_bytes).collect()))
             }
@@ -172,7 +200,7 @@ impl Traits {
             return None;
         }
         let key_bytes = longest_put_key(command);
-        // This mode has no feature levels, so any member may lack a later version of commands.
+        // This mode's feature level adds no version of commands.
         if key_bytes > Some(PUT_KEY_BYTES_MAX) || command.version() > COMMAND_VERSION_FIRST {
             return None;
         }

@@ -1,14 +1,18 @@
 //! The operator's calls that revoke a key, and that list and save the revoked ones.
 
 use anyhow::{Context, Result, ensure};
-use quorate_bft::protocol::liars_tolerated;
+use quorate_bft::{self as bft, protocol::liars_tolerated};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::Timeline;
 use quorate_keys::signing::{KeyRevocation, RevokedKey};
 use tokio::sync::oneshot;
 
-use crate::{members::Listing, shared::BftHandle, state::REPLICATED};
+use crate::{
+    members::Listing,
+    shared::{BftHandle, Shared},
+    state::REPLICATED,
+};
 
 impl BftHandle {
     /// Takes a revocation, and resolves when it is durable here. This member then passes it on.
@@ -16,28 +20,11 @@ impl BftHandle {
     /// # Errors
     /// It is invalid, is of this member's own key, or would leave the cluster without a quorum.
     pub async fn revoke_key(&self, pem: &str) -> Result<()> {
-        self.add_revocation(KeyRevocation::from_pem(pem)?)?;
+        let members = self.0.published.lock().members.clone();
+        self.0.add_revocation(KeyRevocation::from_pem(pem)?, &members)?;
         let (revoker, stored) = oneshot::channel();
         self.0.tell(|inbox| inbox.revokers.push(revoker));
         stored.await.context("the member is stopping")
-    }
-
-    fn add_revocation(&self, revocation: KeyRevocation) -> Result<()> {
-        let keys = &self.0.keys;
-        let members = self.0.published.lock().members.clone();
-        let mut revocations = self.0.revocations.lock();
-        let mut next = revocations.clone();
-        next.add(revocation, keys)?;
-        ensure!(!next.covers(keys.claims()), "it is of this member's key: ask another member");
-        let [before, after] = [&*revocations, &next]
-            .map(|list| members.iter().filter(|member| list.is_revoked(member)).count());
-        ensure!(
-            after <= before.max(liars_tolerated(members.len())),
-            "{after} of the {} members would be revoked, which leaves no quorum: replace one first",
-            members.len()
-        );
-        *revocations = next;
-        Ok(())
     }
 
     /// A backup's record of this cluster, with its revocations and its other protections.
@@ -65,5 +52,35 @@ impl BftHandle {
         let revocations = self.0.revocations.lock();
         let revoked = members.iter().filter(|member| revocations.is_revoked(member));
         revoked.map(|member| Listing::of(member).name).collect()
+    }
+}
+
+impl Shared {
+    /// Takes the revocations in `--trusted-root-file` as if an operator had given each.
+    pub(crate) fn take_root_revocations(&self, members: &[bft::Member]) {
+        for revocation in self.keys.revocations() {
+            if let Err(error) = self.add_revocation(revocation.clone(), members) {
+                let RevokedKey { member: name, serial, .. } = revocation.unverified_claims();
+                let why = format!("{error:#}");
+                tracing::warn!(name, serial, why, "a revocation in --trusted-root-file waits");
+            }
+        }
+    }
+
+    fn add_revocation(&self, revocation: KeyRevocation, members: &[bft::Member]) -> Result<()> {
+        let keys = &self.keys;
+        let mut revocations = self.revocations.lock();
+        let mut next = revocations.clone();
+        next.add(revocation, keys)?;
+        ensure!(!next.covers(keys.claims()), "it is of this member's key: ask another member");
+        let [before, after] = [&*revocations, &next]
+            .map(|list| members.iter().filter(|member| list.is_revoked(member)).count());
+        ensure!(
+            after <= before.max(liars_tolerated(members.len())),
+            "{after} of the {} members would be revoked, which leaves no quorum: replace one first",
+            members.len()
+        );
+        *revocations = next;
+        Ok(())
     }
 }

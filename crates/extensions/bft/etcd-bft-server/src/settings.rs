@@ -1,8 +1,9 @@
-//! This member's own quota and automatic compaction, which override its flags.
+//! The quota and automatic compaction that override this member's flags.
 //!
-//! They are in no replicated table, so they decide only what this member announces and asks for.
-//! A signed change reaches the members in a block. An unsigned one must be given to each, since a
-//! member could lie about its client.
+//! They decide what this member announces and asks for. From the feature level on they are
+//! replicated. Below it, and until the members have agreed on a value, each has its own. A signed
+//! change reaches the members in a block. An unsigned one must be given to each, since a member
+//! could lie about its client.
 
 use std::collections::BTreeMap;
 
@@ -36,14 +37,18 @@ struct Record {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnSettings(BTreeMap<String, Record>);
+pub(crate) struct OwnSettings {
+    stored: BTreeMap<String, Record>,
+    /// The replicated values, which override those.
+    pub(crate) agreed: BTreeMap<String, Setting>,
+}
 
 impl OwnSettings {
     /// Takes a record that [`Self::change`] returned before the last start.
     pub(crate) fn load(&mut self, name: &str, stored: &[u8]) {
         let record = stored.strip_prefix(&[FORMAT]).and_then(|it| Record::decode(it).ok());
         let unreadable = || Record { value: UNREADABLE.into(), ..Record::default() };
-        self.0.insert(name.to_owned(), record.unwrap_or_else(unreadable));
+        self.stored.insert(name.to_owned(), record.unwrap_or_else(unreadable));
     }
 
     /// Makes a change, and returns the record to store. `None`: the change is signed, and this
@@ -53,7 +58,7 @@ impl OwnSettings {
         change: &SettingChange,
         signed_at: Option<SignedAt>,
     ) -> Option<Vec<u8>> {
-        let record = self.0.entry(change.name.clone()).or_default();
+        let record = self.stored.entry(change.name.clone()).or_default();
         let last = (record.deadline_ms, record.height);
         if signed_at.is_some_and(|at| at <= last) {
             return None;
@@ -63,12 +68,17 @@ impl OwnSettings {
         Some([vec![FORMAT], record.encode_to_vec()].concat())
     }
 
-    /// Its version is always 0: members take changes in any order, and compare none.
+    /// The value in force. A member's own value has the version 0.
     pub(crate) fn get(&self, name: &str) -> Setting {
-        Setting {
+        self.agreed.get(name).cloned().unwrap_or_else(|| Setting {
             version: 0,
-            value: self.0.get(name).map(|it| it.value.clone()).unwrap_or_default(),
-        }
+            value: self.stored.get(name).map(|it| it.value.clone()).unwrap_or_default(),
+        })
+    }
+
+    /// The number of replicated changes of a setting.
+    pub(crate) fn agreed_version(&self, name: &str) -> u64 {
+        self.agreed.get(name).map_or(0, |it| it.version)
     }
 
     pub(crate) fn values(&self) -> StorageSettings {

@@ -195,6 +195,8 @@ pub(crate) struct Published {
     /// When the last block was committed; `None` before the first.
     pub(crate) committed_at: Option<Instant>,
     pub(crate) lease_clock_ms: u64,
+    /// The value that statements name in place of a genesis without a nonce.
+    pub(crate) nonce: Option<[u8; 32]>,
     pub(crate) keys: i64,
     pub(crate) live_bytes: u64,
     /// The quota that the members agree on.
@@ -257,7 +259,7 @@ impl Shared {
         for setting in self.config.storage_settings(self.own_settings()) {
             let ClusterSetting { name, value, flag, origin } = setting;
             if origin == SettingOrigin::Cluster {
-                tracing::info!(name, value, flag, "this member's setting overrides the flag");
+                tracing::info!(name, value, flag, "a setting overrides the flag");
             } else if origin == SettingOrigin::Fallback {
                 tracing::warn!(name, value, "this member's setting cannot be read: set it again");
             }

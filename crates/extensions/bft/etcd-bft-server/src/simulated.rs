@@ -135,6 +135,7 @@ impl SimulatedMember {
 
     /// Carries out [`bft::Effect::Members`].
     pub fn change_members(&mut self, members: Vec<bft::Member>) {
+        self.machine.enter_epoch(&members);
         (self.members, self.approvals) = (members, Approvals::default());
     }
 
@@ -265,6 +266,10 @@ impl ReplyPort for Port<'_> {
         change: MembersChange,
     ) -> Result<(u64, Vec<bft::Member>), ServerError> {
         members_after(before, change, None)
+    }
+
+    async fn check_builds(&self, _: &[bft::Member]) -> Result<(), ServerError> {
+        Ok(())
     }
 
     async fn approve_and_wait(

@@ -89,7 +89,10 @@ impl StoppedBftMember {
         let mut height = certified.height;
         for effect in effects {
             match effect {
-                bft::Effect::Members { members: next, .. } => members = next,
+                bft::Effect::Members { members: next, .. } => {
+                    machine.enter_epoch(&next);
+                    members = next;
+                }
                 bft::Effect::Commit(block) => {
                     machine.apply(&block, members.len(), |_| 0).context("apply a block")?;
                     height = block.height;

@@ -17,8 +17,8 @@ use quorate_dial::Target;
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::SettingChange;
 use quorate_keys::{
-    pki::read_key_file,
-    signing::{RootPublicKey, SigningError, SigningKey, UserCertificate, UserKeys, VerifyingKey},
+    pki::{PkiError, read_key_file, read_root_file},
+    signing::{SigningKey, UserCertificate, UserKeys, VerifyingKey},
 };
 use tokio::{
     sync::oneshot,
@@ -33,8 +33,8 @@ use crate::{
     signers::{Signers, ViewRequest},
     wire::{
         Action, Answers, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope,
-        Operations, REVOKED_BODY, REVOKED_TEXT, STREAM_SESSION_BYTES, SettingOperation, Statement,
-        View, view_id,
+        LEVEL_SETTING, Operations, REVOKED_BODY, REVOKED_TEXT, STREAM_SESSION_BYTES,
+        SettingOperation, Statement, View, view_id,
     },
 };
 
@@ -61,12 +61,8 @@ pub fn read_keys(
     certificate: Option<&Path>,
     root: Option<&Path>,
 ) -> Result<Option<UserKeys>, String> {
-    fn read<T>(
-        flag: &str,
-        path: &Path,
-        parse: fn(&str) -> Result<T, SigningError>,
-    ) -> Result<T, String> {
-        read_key_file(path, parse).map_err(|error| match std::error::Error::source(&error) {
+    fn of<T>(flag: &str, read: Result<T, PkiError>) -> Result<T, String> {
+        read.map_err(|error| match std::error::Error::source(&error) {
             Some(cause) => format!("--{flag}: {error}: {cause}"),
             None => format!("--{flag}: {error}"),
         })
@@ -87,9 +83,10 @@ pub fn read_keys(
     let root = root.ok_or("--signing-key-file needs --trusted-root-file: give pki's root.pub")?;
     let hint = |error| format!("{error}; `quorate pki issue --user` makes it");
     UserKeys::new(
-        read("signing-key-file", key, SigningKey::from_pem).map_err(hint)?,
-        read("signing-cert-file", certificate, UserCertificate::from_pem).map_err(hint)?,
-        read("trusted-root-file", root, RootPublicKey::from_pem)?,
+        of("signing-key-file", read_key_file(key, SigningKey::from_pem)).map_err(hint)?,
+        of("signing-cert-file", read_key_file(certificate, UserCertificate::from_pem))
+            .map_err(hint)?,
+        of("trusted-root-file", read_root_file(root))?,
     )
     .map(Some)
     .map_err(|error| format!("--signing-cert-file {}: {error}", certificate.display()))
@@ -265,6 +262,12 @@ impl Client {
         answers.into_iter().try_for_each(|answer| answer.map(drop))
     }
 
+    /// Raises the cluster's feature level. It needs an administrator.
+    pub async fn raise_level(&self, level: u32) -> Result<(), Status> {
+        let value = level.to_string().into();
+        self.change_setting(SettingChange { name: LEVEL_SETTING.into(), version: 0, value }).await
+    }
+
     /// Runs one operation, and returns its encoded response. `weight`: see [`WEIGHT_MAX`].
     pub(crate) async fn submit(&self, action: Action, weight: usize) -> Result<Bytes, Status> {
         let (answerer, answer) = oneshot::channel();
@@ -407,7 +410,7 @@ impl Client {
         let largest = |limit: fn(&Confirmation) -> u64| {
             usize::try_from(agreeing.iter().map(limit).max().unwrap_or(0)).unwrap_or(usize::MAX)
         };
-        let signers = Arc::new(Signers::of(&view, endpoints).map_err(internal)?);
+        let signers = Arc::new(Signers::of(&view, endpoints, &self.0.keys.root).map_err(internal)?);
         self.0.reviewer.review(id, Subject::View(nonce), Arc::clone(&signers), replies).await;
         let changes = last.as_ref().map(|it| it.generation + u64::from(it.signers != signers));
         let view = Arc::new(ConfirmedView {

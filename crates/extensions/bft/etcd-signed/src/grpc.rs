@@ -71,7 +71,10 @@ impl Client {
                 let range_response = Some(decode(self.range(request).await?)?);
                 return Ok(encoded(&pb::RangeStreamResponse { range_response }));
             }
-            "Compact" => return self.command(Command::Compaction(decode(request)?), 0).await,
+            // It goes alone, since members may refuse its whole envelope.
+            "Compact" => {
+                return self.command(Command::Compaction(decode(request)?), WEIGHT_MAX).await;
+            }
             "LeaseGrant" => return self.grant(decode(request)?).await,
             "LeaseRevoke" => return self.command(Command::LeaseRevoke(decode(request)?), 0).await,
             "Alarm" => return self.command(Command::Alarm(decode(request)?), 0).await,

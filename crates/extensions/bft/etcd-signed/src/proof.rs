@@ -78,7 +78,7 @@ pub struct ProvedLie {
     pub members: usize,
 }
 
-/// Verifies a proof's file, given only the root's key.
+/// Verifies a proof's file, given only the root's key. No revoked key's signature counts.
 ///
 /// # Errors
 /// The reason why it proves nothing.
@@ -134,7 +134,7 @@ impl LieProof {
         let body = &self.views.first().ok_or("it lacks the list of members")?.body;
         require(body.len() <= VIEW_BYTES_MAX, "its list of members is too long")?;
         let view = View::decode(body.clone()).map_err(text)?;
-        let signers = Signers::of(&view, 0).map_err(text)?;
+        let signers = Signers::of(&view, 0, root).map_err(text)?;
         let mut cluster = None;
         let mut keys = BTreeSet::new();
         for reply in &self.views {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use quorate_keys::signing::{KeyCertificate, SigningError, UserKeys, VerifyingKey};
+use quorate_keys::signing::{KeyCertificate, RootPublicKey, SigningError, UserKeys, VerifyingKey};
 
 use crate::{
     bugs::{ClientBug, has},
@@ -39,11 +39,17 @@ pub(crate) struct Signers {
 }
 
 impl Signers {
-    /// A member whose key is revoked counts for f, but cannot confirm.
-    pub(crate) fn of(view: &View, endpoints: usize) -> Result<Self, SigningError> {
+    /// A member whose key is revoked counts for f, but cannot confirm. The view lacks the keys that
+    /// the members know to be revoked, and `root` may know of more.
+    pub(crate) fn of(
+        view: &View,
+        endpoints: usize,
+        root: &RootPublicKey,
+    ) -> Result<Self, SigningError> {
         let listed = view.members.iter().filter(|it| !it.key.is_empty());
         let keys = listed.map(|it| Ok((it.id, VerifyingKey::from_bytes(&it.key)?)));
-        let keys = keys.collect::<Result<_, SigningError>>()?;
+        let mut keys = keys.collect::<Result<BTreeMap<_, _>, SigningError>>()?;
+        keys.retain(|_, key| !root.revokes_key(key));
         let liars = faulty(view.members.len().max(endpoints));
         Ok(Self { keys, needed: liars + usize::from(!has(ClientBug::OneConfirmationFewer)) })
     }

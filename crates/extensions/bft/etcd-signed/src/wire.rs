@@ -20,6 +20,8 @@ pub const REPLY_BYTES_MAX: usize = 64 << 20;
 pub const DEADLINE_MS_MAX: u64 = 60_000;
 /// The length of [`Statement::session`] for [`WATCH_PATH`]. Such a statement never runs in a block.
 pub const STREAM_SESSION_BYTES: usize = 32;
+/// The name under which a [`SettingOperation`] raises the feature level.
+pub const LEVEL_SETTING: &str = "feature-level";
 
 /// The body that replaces [`Answers`] if the statement's key is revoked, and the statement has not
 /// run: `{2: true}`.

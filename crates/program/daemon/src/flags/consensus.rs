@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use quorate_cli_common::lacks;
-use quorate_keys::pki::read_key_file;
-use quorate_keys::signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningError, SigningKey};
+use quorate_keys::pki::{PkiError, read_key_file, read_root_file};
+use quorate_keys::signing::{KeyCertificate, MemberKeys, SigningKey};
 
 use super::settings::Draft;
 use crate::consensus::{ConsensusMode, SigningKeys};
@@ -43,10 +43,11 @@ impl Draft {
 
     fn member_keys(&self) -> Result<MemberKeys, String> {
         let draft = &self.consensus;
-        let key = draft.read("signing-key-file", &draft.key_file, SigningKey::from_pem)?;
-        let certificate =
-            draft.read("signing-cert-file", &draft.cert_file, KeyCertificate::from_pem)?;
-        let root = draft.read("trusted-root-file", &draft.root_file, RootPublicKey::from_pem)?;
+        let read_key = |path: &Path| read_key_file(path, SigningKey::from_pem);
+        let key = draft.read("signing-key-file", &draft.key_file, read_key)?;
+        let read_certificate = |path: &Path| read_key_file(path, KeyCertificate::from_pem);
+        let certificate = draft.read("signing-cert-file", &draft.cert_file, read_certificate)?;
+        let root = draft.read("trusted-root-file", &draft.root_file, read_root_file)?;
         let refused = |cause: String| format!("--signing-cert-file {}: {cause}", draft.cert_file);
         let keys = MemberKeys::new(key, certificate, root, draft.requires_post_quantum)
             .map_err(|error| refused(error.to_string()))?;
@@ -68,13 +69,12 @@ impl ConsensusDraft {
         &self,
         flag: &str,
         path: &str,
-        parse: fn(&str) -> Result<T, SigningError>,
+        read: fn(&Path) -> Result<T, PkiError>,
     ) -> Result<T, String> {
         if path.is_empty() {
             let mode = self.mode.name();
             return Err(format!("--consensus {mode} needs --{flag}; `quorate pki init` makes it"));
         }
-        read_key_file(Path::new(path), parse)
-            .map_err(|error| format!("--{flag}: {:#}", anyhow::Error::from(error)))
+        read(Path::new(path)).map_err(|error| format!("--{flag}: {:#}", anyhow::Error::from(error)))
     }
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use quorate_cli_common::flags::values::ValueError;
-use quorate_keys::pki::read_key_file;
-use quorate_keys::signing::{CaEndorsement, RootPublicKey, refused_algorithm, sha256};
+use quorate_keys::pki::read_root_file;
+use quorate_keys::signing::{CaEndorsement, refused_algorithm, sha256};
 use quorate_tls::EndorsementCheck;
 
 /// The parts of TLS that must be post-quantum on one kind of port.
@@ -51,7 +51,7 @@ pub(super) fn endorsement_check(root_file: &str) -> Result<Option<EndorsementChe
     if root_file.is_empty() {
         return Ok(None);
     }
-    let root = read_key_file(Path::new(root_file), RootPublicKey::from_pem)
+    let root = read_root_file(Path::new(root_file))
         .map_err(|error| format!("--trusted-root-file: {:#}", anyhow::Error::from(error)))?;
     let is_post_quantum = root.algorithm().is_post_quantum();
     let check = move |text: &str, certificate: &[u8]| {

@@ -18,6 +18,7 @@ use quorate_host::milliseconds;
 const SAMPLES_MAX: u64 = 8;
 /// The allowance for the members' clocks, and the least time between two samples.
 const SLACK_MS: u64 = 10_000;
+const PROTECT: &str = "With --protect-retention on all members, no client can cut it.";
 
 /// One member's observations of the history's reach.
 #[derive(Debug, Default)]
@@ -108,7 +109,8 @@ impl RetentionMonitor {
         };
         let what = format!("{cause}: it begins at revision {compacted}, {}.", shortfall?);
         let severity = if is_repeated && !self.has_archive { Warning } else { Note };
-        Some(RETENTION_CUT.finding(severity, what))
+        let remedy = format!("{} {PROTECT}", RETENTION_CUT.remedy);
+        Some(RETENTION_CUT.finding(severity, what).with_remedy(remedy))
     }
 
     fn shortfall(&self, promised: AutoCompaction, revision: i64, now_ms: u64) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Reading key files, and making files and directories without overwriting any.
 
 use std::{
+    convert::Infallible,
     fmt::Display,
     fs::{self, File, OpenOptions},
     io::{self, Read, Write},
@@ -10,10 +11,13 @@ use std::{
 
 use zeroize::Zeroizing;
 
-use crate::pki::PkiError;
+use crate::{pki::PkiError, signing::RootPublicKey};
 
 /// The largest file of a key or a key certificate that is read.
 pub const KEY_FILE_BYTES_MAX: usize = 64 << 10;
+/// The largest file of a root's public key. It holds a cluster's 1,024 revocations with their
+/// certificates, also under a post-quantum root.
+pub(crate) const ROOT_FILE_BYTES_MAX: usize = 32 << 20;
 
 /// The read permission of a file.
 #[derive(Clone, Copy)]
@@ -27,13 +31,47 @@ pub fn read_key_file<T, E: Display>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<T, PkiError> {
+    read_up_to(path, KEY_FILE_BYTES_MAX, parse)
+}
+
+/// Reads the file of `--trusted-root-file`: a root's public key, and its revocations.
+pub fn read_root_file(path: &Path) -> Result<RootPublicKey, PkiError> {
+    read_up_to(path, ROOT_FILE_BYTES_MAX, RootPublicKey::from_pem)
+}
+
+/// Adds sections to a root's file, which is replaced whole and durably.
+pub(crate) fn extend_root_file(path: &Path, sections: &str) -> Result<(), PkiError> {
+    let before = read_up_to(path, ROOT_FILE_BYTES_MAX - sections.len(), |text| {
+        Ok::<_, Infallible>(text.trim_end().to_owned())
+    })?;
+    let replace = || {
+        let mut draft = tempfile::NamedTempFile::new_in(parent(path))?;
+        write!(draft, "{before}\n{sections}")?;
+        draft.as_file().set_permissions(fs::metadata(path)?.permissions())?;
+        draft.as_file().sync_all()?;
+        Ok(draft.persist(path)?)
+    };
+    replace().map_err(failed("write", path))?;
+    sync(parent(path))
+}
+
+/// Waits until no other process has locked `path`, and locks it until the result is dropped.
+pub(crate) fn lock(path: &Path) -> Result<File, PkiError> {
+    File::open(path).and_then(|file| file.lock().map(|()| file)).map_err(failed("lock", path))
+}
+
+fn read_up_to<T, E: Display>(
+    path: &Path,
+    bytes_max: usize,
+    parse: impl FnOnce(&str) -> Result<T, E>,
+) -> Result<T, PkiError> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX + 1));
     File::open(path)
-        .and_then(|file| file.take(KEY_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(&mut bytes))
         .map_err(failed("read", path))?;
     let content = |what| PkiError::Content { path: path.to_owned(), what };
-    if bytes.len() > KEY_FILE_BYTES_MAX {
-        return Err(content(format!("it has more than {KEY_FILE_BYTES_MAX} bytes")));
+    if bytes.len() > bytes_max {
+        return Err(content(format!("it has more than {bytes_max} bytes")));
     }
     parse(&Zeroizing::new(quorate_text::decode_lossy(&bytes)))
         .map_err(|error| content(error.to_string()))

@@ -10,7 +10,7 @@
 //! | `clients/NAME/`, `stores/NAME/` | `tls.key`, `tls.crt` |
 //! | `users/NAME/` | `signing.key`, `signing.crt`, and later keys |
 //!
-//! No file is ever overwritten. A directory appears whole or not at all.
+//! No file is ever overwritten, but `root.pub` gains the revocations. A directory appears whole or not at all.
 
 mod ca;
 mod files;
@@ -24,11 +24,11 @@ use std::{
 };
 
 use crate::signing::{
-    KeyCertificate, KeyClaims, RevokedKey, RootAlgorithm, RootKey, SignatureSuite, SigningError,
-    SigningKey, check_name,
+    KeyCertificate, KeyClaims, KeyRevocation, RevokedKey, RootAlgorithm, RootKey, SignatureSuite,
+    SigningError, SigningKey, check_name,
 };
 
-pub use files::{KEY_FILE_BYTES_MAX, read_key_file};
+pub use files::{KEY_FILE_BYTES_MAX, read_key_file, read_root_file};
 
 use crate::pki::{
     files::{Access, create_directory, create_file},
@@ -264,14 +264,30 @@ impl PkiDirectory {
         self.write_signing(&home.join(stem("signing", serial)), &applicant, serial)
     }
 
-    /// Writes the revocation of a member's signing key, and returns its file.
+    /// Writes the revocation of a member's signing key, adds it to `root.pub`, and returns its own
+    /// file. A repeated call does what is still missing.
     pub fn revoke(&self, member: &str, serial: u64) -> Result<PathBuf, PkiError> {
         let home = self.home(HolderRole::Member, member)?;
         // After a rotation in place, the first key's file holds a later serial.
-        let KeyClaims { cluster, member, .. } = self.claims(&home, serial)?;
-        let revocation = self.root.revoke(RevokedKey { cluster, member, serial })?;
+        let certificate = self.certificate(&home, serial)?;
+        let KeyClaims { cluster, member, .. } = certificate.unverified_claims().clone();
+        let key = RevokedKey { cluster, member, serial };
+        let revocation = self.root.revoke(key.clone())?;
+        // Two calls at once would each write `root.pub` without the other's revocation.
+        let _lock = files::lock(&self.path)?;
+        let root_file = self.path.join("root.pub");
+        let is_same = |it: &KeyRevocation| *it.unverified_claims() == key;
+        if !read_root_file(&root_file)?.revocations().iter().any(is_same) {
+            let mut sections = revocation.to_pem();
+            if key.covers(certificate.unverified_claims()) {
+                sections.push_str(&certificate.to_pem());
+            }
+            files::extend_root_file(&root_file, &sections)?;
+        }
         let path = home.join(format!("revoked-{serial}.pem"));
-        create_file(&path, &revocation.to_pem(), Access::All)?;
+        if !read_key_file(&path, KeyRevocation::from_pem).is_ok_and(|it| is_same(&it)) {
+            create_file(&path, &revocation.to_pem(), Access::All)?;
+        }
         Ok(path)
     }
 
@@ -290,8 +306,15 @@ impl PkiDirectory {
     }
 
     fn claims(&self, home: &Path, serial: u64) -> Result<KeyClaims, PkiError> {
+        Ok(self.certificate(home, serial)?.unverified_claims().clone())
+    }
+
+    /// A certificate that this root has signed, revoked or not.
+    fn certificate(&self, home: &Path, serial: u64) -> Result<KeyCertificate, PkiError> {
         read_key_file(&home.join(stem("signing", serial)).with_extension("crt"), |text| {
-            KeyCertificate::from_pem(text)?.verify(self.root.public_key()).cloned()
+            let certificate = KeyCertificate::from_pem(text)?;
+            certificate.verify(self.root.public_key())?;
+            Ok::<_, SigningError>(certificate)
         })
     }
 

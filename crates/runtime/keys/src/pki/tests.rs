@@ -107,7 +107,49 @@ fn a_rotated_key_has_the_next_serial_and_the_old_one_can_be_revoked() {
 }
 
 #[test]
+fn root_file_gains_each_revocation_once_and_refuses_those_keys() {
+    let home = tempfile::tempdir().unwrap();
+    let path = &home.path().join("pki");
+    let pki = PkiDirectory::init(path, "c", false, &[member("a"), member("b")]).unwrap();
+    let root_file = &path.join("root.pub");
+    let bare = fs::read_to_string(root_file).unwrap();
+    let of = |name| keys(path, &path.join(format!("members/{name}/signing.crt")));
+    let rotated = keys(path, &pki.rotate(&member("a")).unwrap());
+    // Earlier releases wrote only the revocation's own file.
+    pki.revoke("a", 1).unwrap();
+    fs::write(root_file, &bare).unwrap();
+    pki.revoke("a", 1).unwrap();
+    pki.revoke("a", 1).unwrap();
+
+    let [a, b] = ["a", "b"].map(of);
+    let revoked = SigningError::Revoked { member: "a".into(), serial: 1 };
+    assert_eq!(b.admit(&a.certificate), Err(revoked));
+    b.admit(&rotated.certificate).unwrap();
+    assert!(a.is_revoked && !b.is_revoked);
+    assert_eq!([&a, &b].map(|it| it.revocations().count()), [0, 1]);
+    assert_eq!([&a, &b].map(|it| b.root.revokes_key(it.key.public_key())), [true, false]);
+    let elsewhere = MemberKeys::for_tests("d", "b", SignatureSuite::Ed25519).unwrap();
+    assert_eq!(MemberKeys { root: b.root.clone(), ..elsewhere }.revocations().count(), 0);
+    a.certificate.verify(&b.root.without_revocations()).unwrap();
+
+    let text = fs::read_to_string(root_file).unwrap();
+    let listed = RootPublicKey::from_pem(&format!("{text}{}", b.certificate.to_pem())).unwrap();
+    assert!(!listed.revokes_key(b.key.public_key()), "a certificate alone revokes nothing");
+    let other = RootKey::generate(RootAlgorithm::Ed25519).unwrap();
+    let foreign = text.replace(&bare, &other.public_key().to_pem());
+    assert_eq!(RootPublicKey::from_pem(&foreign), Err(SigningError::Untrusted("key revocation")));
+    let forged = other.certify(a.claims().clone()).unwrap().to_pem();
+    RootPublicKey::from_pem(&format!("{text}{forged}")).unwrap_err();
+
+    fs::write(root_file, text + &" ".repeat(KEY_FILE_BYTES_MAX)).unwrap();
+    pki.revoke("b", 1).unwrap();
+    assert_eq!(read_root_file(root_file).unwrap().revocations().len(), 2);
+}
+
+#[test]
 fn an_endless_key_file_is_refused() {
+    let error = read_root_file(Path::new("/dev/zero")).unwrap_err();
+    assert_eq!(error.to_string(), "/dev/zero: it has more than 33554432 bytes");
     let error = read_key_file(Path::new("/dev/zero"), SigningKey::from_pem).unwrap_err();
     assert_eq!(error.to_string(), "/dev/zero: it has more than 65536 bytes");
 }

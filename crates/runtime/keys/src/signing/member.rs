@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::signing::{
-    KeyCertificate, KeyClaims, RootAlgorithm, RootKey, RootPublicKey, SignatureSuite, SigningError,
-    SigningKey, sha256,
+    KeyCertificate, KeyClaims, KeyRevocation, RootAlgorithm, RootKey, RootPublicKey,
+    SignatureSuite, SigningError, SigningKey, sha256,
 };
 
 /// A member's key, its certificate, and the root that it trusts.
@@ -18,6 +18,9 @@ pub struct MemberKeys {
     pub root: RootPublicKey,
     /// Keys that are Ed25519 only are refused.
     pub requires_post_quantum: bool,
+    /// The root's file revokes this very key, and `root` lacks that revocation. A thief would not
+    /// read the file, so only the other verifiers' refusal protects anybody.
+    pub is_revoked: bool,
 }
 
 impl MemberKeys {
@@ -31,7 +34,10 @@ impl MemberKeys {
         root: RootPublicKey,
         requires_post_quantum: bool,
     ) -> Result<Self, SigningError> {
-        let keys = Self { key: Arc::new(key), certificate, root, requires_post_quantum };
+        let is_revoked = root.revokes(certificate.unverified_claims());
+        let root = root.sparing(certificate.unverified_claims());
+        let keys =
+            Self { key: Arc::new(key), certificate, root, requires_post_quantum, is_revoked };
         if keys.admit(&keys.certificate)?.key != *keys.key.public_key() {
             return Err(SigningError::KeyMismatch);
         }
@@ -68,10 +74,17 @@ impl MemberKeys {
         self.key.suite().is_post_quantum() && self.root.algorithm().is_post_quantum()
     }
 
-    /// Checks another member's certificate. Revocations are the caller's to check.
+    /// The revocations in the root's file that are for this member's cluster.
+    pub fn revocations(&self) -> impl Iterator<Item = &KeyRevocation> {
+        let all = self.root.revocations().iter();
+        all.filter(|it| it.unverified_claims().cluster == self.claims().cluster)
+    }
+
+    /// Checks another member's certificate. Revocations that the root's file lacks are the caller's
+    /// to check.
     ///
     /// # Errors
-    /// [`SigningError::Untrusted`], [`SigningError::WrongCluster`],
+    /// [`SigningError::Untrusted`], [`SigningError::Revoked`], [`SigningError::WrongCluster`],
     /// [`SigningError::NotPostQuantum`].
     pub fn admit<'a>(&self, other: &'a KeyCertificate) -> Result<&'a KeyClaims, SigningError> {
         let claims = other.verify(&self.root)?;

@@ -40,6 +40,14 @@ pub enum SigningError {
     /// Another root signed the statement, or it was altered.
     #[error("the {0} is not signed by the trusted root")]
     Untrusted(&'static str),
+    /// The root's file has a revocation of the certificate.
+    #[error("the key of {member:?} with the serial {serial} is revoked")]
+    Revoked {
+        /// As in the certificate.
+        member: String,
+        /// As in the certificate.
+        serial: u64,
+    },
     /// The bytes are not of the named kind.
     #[error("a malformed {0}")]
     Malformed(&'static str),

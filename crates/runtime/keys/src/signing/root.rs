@@ -1,13 +1,14 @@
 //! The root of trust: a key pair that signs only [`RootStatement`]s.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use zeroize::Zeroizing;
 
 use crate::signing::{
     CaEndorsement, EndorsedCa, KeyCertificate, KeyClaims, KeyRevocation, RevokedKey, RootAlgorithm,
-    RootSigned, Seed, SigningError, derive, framed, pem, random_seed, sha256, slh_dsa::SlhDsaKey,
+    RootSigned, Seed, SigningError, VerifyingKey, derive, framed, pem, random_seed, sha256,
+    slh_dsa::SlhDsaKey,
 };
 
 const PRIVATE_LABEL: &str = "QUORATE ROOT PRIVATE KEY";
@@ -98,12 +99,17 @@ impl fmt::Debug for RootKey {
     }
 }
 
-/// The root's public key: all that an auditor has to trust.
+/// The root's public key, with the revocations in its file: all that an auditor has to trust.
+/// [`RootSigned::verify`] refuses a revoked certificate, so no verifier can forget them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootPublicKey {
     algorithm: RootAlgorithm,
     /// The algorithm's id, then the key, which has 32 bytes in both algorithms.
     bytes: [u8; 33],
+    /// Each is verified.
+    revocations: Arc<[KeyRevocation]>,
+    /// The fingerprints of the keys in the revoked certificates that its file has.
+    revoked_keys: Arc<[[u8; 32]]>,
 }
 
 impl RootPublicKey {
@@ -112,7 +118,7 @@ impl RootPublicKey {
         let algorithm = bytes.first().and_then(|id| RootAlgorithm::from_id(*id));
         let parts = algorithm.zip(bytes.try_into().ok());
         let (algorithm, bytes) = parts.ok_or(SigningError::Malformed("root public key"))?;
-        Ok(Self { algorithm, bytes })
+        Ok(Self { algorithm, bytes, revocations: Arc::default(), revoked_keys: Arc::default() })
     }
 
     /// The algorithm's id and the key.
@@ -120,12 +126,53 @@ impl RootPublicKey {
         &self.bytes
     }
 
-    /// Parses the output of [`Self::to_pem`].
+    /// Parses the root's file: the key, its revocations, and the certificates that those revoke.
+    ///
+    /// # Errors
+    /// A section is malformed, or this root has not signed it.
     pub fn from_pem(text: &str) -> Result<Self, SigningError> {
-        Self::from_bytes(&pem::decode(PUBLIC_LABEL, text)?)
+        let bare = Self::from_bytes(&pem::decode(PUBLIC_LABEL, text)?)?;
+        let revocations = KeyRevocation::all_from_pem(text)?;
+        revocations.iter().try_for_each(|it| it.verify(&bare).map(drop))?;
+        let root = Self { revocations: revocations.into(), ..bare.clone() };
+        let mut revoked_keys = Vec::new();
+        for certificate in KeyCertificate::all_from_pem(text)? {
+            if root.revokes(certificate.unverified_claims()) {
+                revoked_keys.push(certificate.verify(&bare)?.key.fingerprint());
+            }
+        }
+        Ok(Self { revoked_keys: revoked_keys.into(), ..root })
     }
 
-    /// The content of its file.
+    /// The revocations in its file.
+    pub fn revocations(&self) -> &[KeyRevocation] {
+        &self.revocations
+    }
+
+    /// Whether one of them covers the certificate with these claims.
+    pub fn revokes(&self, claims: &KeyClaims) -> bool {
+        self.revocations.iter().any(|it| it.unverified_claims().covers(claims))
+    }
+
+    /// Whether `key` is that of a revoked certificate in its file. This is for signatures that come
+    /// without a certificate.
+    pub fn revokes_key(&self, key: &VerifyingKey) -> bool {
+        self.revoked_keys.contains(&key.fingerprint())
+    }
+
+    /// The key alone, for a verifier that treats revoked keys in a way of its own.
+    #[must_use]
+    pub fn without_revocations(&self) -> Self {
+        Self { revocations: Arc::default(), revoked_keys: Arc::default(), ..self.clone() }
+    }
+
+    /// The root without the revocation of the certificate with these claims.
+    pub(super) fn sparing(self, claims: &KeyClaims) -> Self {
+        let others = self.revocations.iter().filter(|it| !it.unverified_claims().covers(claims));
+        Self { revocations: others.cloned().collect(), ..self }
+    }
+
+    /// The key's section of its file.
     pub fn to_pem(&self) -> String {
         pem::encode(PUBLIC_LABEL, &self.bytes)
     }

@@ -72,6 +72,11 @@ pub trait RootStatement: Sized {
 
     /// Takes its fields from the front of `bytes`.
     fn decode(bytes: &mut &[u8]) -> Option<Self>;
+
+    /// Refuses a statement that `root` has revoked. Only members' certificates can be.
+    fn check_revocations(&self, _: &RootPublicKey) -> Result<(), SigningError> {
+        Ok(())
+    }
 }
 
 /// A statement with a root's signature, which only [`Self::verify`] checks.
@@ -130,14 +135,16 @@ impl<T: RootStatement> RootSigned<T> {
         pem::encode(T::LABEL, &self.bytes)
     }
 
-    /// The statement, if `root` has signed it.
+    /// The statement, if `root` has signed it and not revoked it.
     ///
     /// # Errors
-    /// [`SigningError::Untrusted`].
+    /// [`SigningError::Untrusted`], [`SigningError::Revoked`].
     pub fn verify(&self, root: &RootPublicKey) -> Result<&T, SigningError> {
         let (signed, signature) = self.bytes.split_at(self.signed_bytes);
-        let is_valid = root.has_signed(signed, signature);
-        is_valid.then_some(&self.statement).ok_or(SigningError::Untrusted(T::NAME))
+        if !root.has_signed(signed, signature) {
+            return Err(SigningError::Untrusted(T::NAME));
+        }
+        self.statement.check_revocations(root).map(|()| &self.statement)
     }
 
     /// The statement's claims, without a check of the signer.
@@ -178,6 +185,13 @@ impl RootStatement for KeyClaims {
         let serial = u64::from_be_bytes(take(bytes)?);
         let key = VerifyingKey::from_bytes(std::mem::take(bytes)).ok()?;
         Some(Self { cluster, member, member_id, serial, key })
+    }
+
+    fn check_revocations(&self, root: &RootPublicKey) -> Result<(), SigningError> {
+        if root.revokes(self) {
+            return Err(SigningError::Revoked { member: self.member.clone(), serial: self.serial });
+        }
+        Ok(())
     }
 }
 

@@ -26,6 +26,7 @@ use quorate_ctl::{
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
+use quorate_keys::signing::KeyRevocation;
 use serde_json::{Value, json};
 
 use self::status::ModeStatus;
@@ -43,7 +44,7 @@ const PROOF_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct AuditArgs {
     #[command(subcommand)]
     verb: Option<AuditVerb>,
-    /// The root public key
+    /// The root public key, with its revocations: root.pub
     #[arg(long, required = true)]
     trusted_root_file: Option<PathBuf>,
     /// Read this member's data directory; may be repeated. Running members are then skipped unless
@@ -89,7 +90,7 @@ enum AuditVerb {
     RotateKey,
     /// Register a revocation that `quorate pki revoke` wrote
     RevokeKey {
-        /// The revocation file
+        /// The revocation's file, or root.pub for all of them
         file: PathBuf,
     },
 }
@@ -106,7 +107,13 @@ pub(crate) async fn run(session: &Session, mut args: AuditArgs) -> Result<(), Cl
         AuditVerb::CertifyCommits => json!("certify_commits"),
         AuditVerb::RotateKey => json!("rotate_key"),
         AuditVerb::RevokeKey { file } => {
-            json!({ "revoke_key": quorate_text::decode_lossy(&read_file(&file)?) })
+            let text = quorate_text::decode_lossy(&read_file(&file)?);
+            let all = KeyRevocation::all_from_pem(&text).context("read the revocations")?;
+            // A member takes only the first revocation of a call.
+            for revocation in all.iter().skip(1) {
+                call(session, &channel, json!({ "revoke_key": revocation.to_pem() })).await?;
+            }
+            json!({ "revoke_key": all.first().map_or(text, KeyRevocation::to_pem) })
         }
         AuditVerb::Confirm { member } => return confirm(session, channel, &member).await,
         AuditVerb::Receipt { revision, receipt } => {
@@ -151,7 +158,11 @@ async fn confirm(session: &Session, channel: Channel, member: &str) -> Result<()
 
 async fn audit_members(session: &Session, args: &AuditArgs) -> Result<(), CliError> {
     let root = args.trusted_root_file.as_ref().context("--trusted-root-file is missing")?;
-    let mut auditor = Auditor::new(&verify::root(root)?);
+    let root = verify::read_root(root)?;
+    let mut auditor = Auditor::new(&verify::verifier(&root));
+    for revocation in root.revocations() {
+        auditor.revoke(revocation.as_bytes());
+    }
     let mut asked = 0;
     let mut read = 0;
     // One journal is in memory at a time.
@@ -182,6 +193,9 @@ async fn audit_members(session: &Session, args: &AuditArgs) -> Result<(), CliErr
         "read {read} of {asked} journals: {} statements{by}{signers}",
         found.statements
     ))?;
+    if found.revoked > 0 {
+        output::line(format_args!("left out: {} records of revoked keys", found.revoked))?;
+    }
     if let Some(index) = found.fork {
         output::line(format_args!("members have signed different logs up to index {index}"))?;
     }

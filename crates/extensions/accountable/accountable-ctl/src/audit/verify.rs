@@ -1,6 +1,7 @@
-//! `quorate audit verify`: verifies a proof or a receipt, given only the root public key.
+//! `quorate audit verify`: verifies a proof or a receipt, given only the root's file.
 
 use std::{
+    collections::BTreeSet,
     ffi::OsString,
     io,
     path::{Path, PathBuf},
@@ -10,17 +11,21 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use quorate_accountable::{
-    Conviction, MisdeedProof, PROOF_MAGIC, RECEIPT_MAGIC, StatementVerifier, WriteReceipt,
+    Conviction, KeyHolder, MisdeedProof, PROOF_MAGIC, RECEIPT_MAGIC, StatementVerifier,
+    WriteReceipt,
 };
 use quorate_accountable_keys::RootVerifier;
 use quorate_cli_common::{CliError, go, output};
-use quorate_ctl::{Program, log, not_run};
+use quorate_ctl::{Program, args::coded, exit, log, not_run};
 use quorate_etcd_kv::Command;
 use quorate_etcd_signed::{LIE_MAGIC, ProvedLie, verify_lie};
-use quorate_keys::signing::RootPublicKey;
+use quorate_keys::{
+    pki::read_root_file,
+    signing::{RevokedKey, RootPublicKey},
+};
 use quorate_node::Envelope;
 
-use super::{PROOF_BYTES_MAX, read_file, read_up_to};
+use super::{PROOF_BYTES_MAX, read_up_to};
 
 /// Verify proofs and receipts of the accountable and bft modes offline
 #[derive(Debug, Parser)]
@@ -29,7 +34,7 @@ enum Task {
     Verify {
         /// The proof or receipt file
         file: PathBuf,
-        /// The root public key
+        /// The root public key, with its revocations: root.pub
         #[arg(long)]
         trusted_root_file: PathBuf,
         /// Signatures that a receipt needs: a majority of the cluster's voters. For the proof of a
@@ -47,7 +52,7 @@ pub(crate) fn grammar() -> clap::Command {
 /// Runs `quorate audit`.
 ///
 /// # Errors
-/// The file does not verify.
+/// The file does not verify, or rests on revoked keys.
 pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let matches =
         grammar().bin_name("quorate audit").no_binary_name(true).try_get_matches_from(arguments);
@@ -56,66 +61,116 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             Ok(task) => task,
             Err(error) => return not_run(Program::Quorate, &error),
         };
-    let root = root_key(&trusted_root_file)?;
+    let root = read_root(&trusted_root_file)?;
     let bytes = read_up_to(&file, PROOF_BYTES_MAX);
     let bytes = bytes.with_context(|| format!("read {}", file.display()))?;
-    Ok(verify(&bytes, root, signers).with_context(|| format!("{} is not valid", file.display()))?)
+    let verdict = verify(&bytes, &root, signers);
+    match verdict.with_context(|| format!("{} is not valid", file.display()))? {
+        Verdict::Valid => Ok(()),
+        Verdict::Revoked(why) => Err(coded(
+            exit::UNKNOWN,
+            format!(
+                "{} rests on revoked keys, so a thief may have made it: {why}. Trust it only if \
+                 you have held it since before the theft",
+                file.display()
+            ),
+        )),
+    }
 }
 
-pub(super) fn root(path: &Path) -> anyhow::Result<Arc<dyn StatementVerifier>> {
-    Ok(Arc::new(RootVerifier::Offline(root_key(path)?)))
+/// The result for a file whose signatures are all genuine.
+enum Verdict {
+    Valid,
+    /// It would be valid, but for the revocations that the text names.
+    Revoked(String),
 }
 
-fn root_key(path: &Path) -> anyhow::Result<RootPublicKey> {
-    let root = RootPublicKey::from_pem(&quorate_text::decode_lossy(&read_file(path)?));
-    root.with_context(|| format!("--trusted-root-file {}", path.display()))
+pub(super) fn read_root(path: &Path) -> anyhow::Result<RootPublicKey> {
+    read_root_file(path).context("--trusted-root-file")
 }
 
-fn verify(bytes: &[u8], root: RootPublicKey, signers: usize) -> anyhow::Result<()> {
+pub(super) fn verifier(root: &RootPublicKey) -> Arc<dyn StatementVerifier> {
+    Arc::new(RootVerifier::offline(root))
+}
+
+fn is_revoked(root: &RootPublicKey, key: &KeyHolder) -> bool {
+    let KeyHolder { cluster, name: member, serial } = key.clone();
+    let key = RevokedKey { cluster, member, serial };
+    root.revocations().iter().any(|it| *it.unverified_claims() == key)
+}
+
+fn listed<'a>(keys: impl IntoIterator<Item = &'a KeyHolder>) -> String {
+    let shown =
+        |key: &KeyHolder| format!("{} (key serial {})", key.name.escape_debug(), key.serial);
+    output::listed(keys.into_iter().map(shown))
+}
+
+fn verify(bytes: &[u8], root: &RootPublicKey, signers: usize) -> anyhow::Result<Verdict> {
     if bytes.starts_with(LIE_MAGIC) {
-        return verify_false_reply(bytes, &root, signers);
+        verify_false_reply(bytes, root, signers)
+    } else if bytes.starts_with(PROOF_MAGIC) {
+        verify_proofs(bytes, root)
+    } else if bytes.starts_with(RECEIPT_MAGIC) {
+        verify_receipt(bytes, root, signers)
+    } else {
+        bail!("it is neither a proof nor a receipt")
     }
-    let root: &Arc<dyn StatementVerifier> = &(Arc::new(RootVerifier::Offline(root)) as _);
-    if bytes.starts_with(PROOF_MAGIC) {
-        let proofs = MisdeedProof::decode_file(bytes)?;
-        let found = proofs.iter().map(|proof| proof.verify(root)).collect::<Result<Vec<_>, _>>()?;
-        return Ok(found.iter().try_for_each(print_conviction)?);
+}
+
+fn verify_proofs(bytes: &[u8], root: &RootPublicKey) -> anyhow::Result<Verdict> {
+    let verifier = verifier(root);
+    let proofs = MisdeedProof::decode_file(bytes)?;
+    let found =
+        proofs.iter().map(|proof| proof.verify(&verifier)).collect::<Result<Vec<_>, _>>()?;
+    let mut revoked = BTreeSet::new();
+    for conviction in &found {
+        let keys: Vec<_> = conviction.keys.iter().filter(|key| is_revoked(root, key)).collect();
+        if keys.is_empty() {
+            print_conviction(conviction)?;
+        }
+        revoked.extend(keys);
     }
-    if !bytes.starts_with(RECEIPT_MAGIC) {
-        bail!("it is neither a proof nor a receipt");
-    }
+    Ok(if revoked.is_empty() { Verdict::Valid } else { Verdict::Revoked(listed(revoked)) })
+}
+
+fn verify_receipt(bytes: &[u8], root: &RootPublicKey, signers: usize) -> anyhow::Result<Verdict> {
     let receipt = WriteReceipt::decode_file(bytes)?;
-    let (cluster, names) = receipt.verify(root)?;
-    ensure!(
-        names.len() >= signers,
-        "{} members signed it, and --signers is {signers}",
-        names.len()
-    );
-    let command = Command::decode(Envelope::open(&receipt.content)?.command)?;
+    let (cluster, names) = receipt.verify(&verifier(root))?;
+    let count = names.len();
+    ensure!(count >= signers, "{count} members signed it, and --signers is {signers}");
+    let keys = names.into_iter();
+    let keys = keys.map(|(name, serial)| KeyHolder { cluster: cluster.clone(), name, serial });
+    let (revoked, standing): (Vec<_>, Vec<_>) = keys.partition(|key| is_revoked(root, key));
+    let command = describe(&Command::decode(Envelope::open(&receipt.content)?.command)?);
+    if standing.len() < signers.max(1) {
+        return Ok(Verdict::Revoked(format!("{} signed {command}", listed(&revoked))));
+    }
     let index = receipt.at.index;
     let term = receipt.at.term;
     output::line(format_args!("valid receipt: index {index}, term {term}, cluster {cluster:?}"))?;
-    output::line(format_args!(
-        "signed by {}",
-        output::listed(
-            names
-                .iter()
-                .map(|(name, serial)| format!("{} (key serial {serial})", name.escape_debug()))
-        )
-    ))?;
-    Ok(output::line(describe(&command))?)
+    output::line(format_args!("signed by {}", listed(&standing)))?;
+    output::line(command)?;
+    Ok(Verdict::Valid)
 }
 
-fn verify_false_reply(bytes: &[u8], root: &RootPublicKey, signers: usize) -> anyhow::Result<()> {
+fn verify_false_reply(
+    bytes: &[u8],
+    root: &RootPublicKey,
+    signers: usize,
+) -> anyhow::Result<Verdict> {
     let ProvedLie { cluster, member, contradicted, members, .. } =
-        verify_lie(bytes, root).map_err(anyhow::Error::msg)?;
+        verify_lie(bytes, &root.without_revocations()).map_err(anyhow::Error::msg)?;
     let count = contradicted.len();
     ensure!(count >= signers, "{count} members contradict the reply, and --signers is {signers}");
-    Ok(output::line(format_args!(
+    if let Err(why) = verify_lie(bytes, root) {
+        return Ok(Verdict::Revoked(format!("without them, {why}")));
+    }
+    output::line(format_args!(
         "valid proof: member {member:x} of cluster {cluster:?} signed a reply that {count} of its \
          {members} members contradict ({})",
         output::listed(contradicted.iter().map(|id| format!("{id:x}")))
-    ))?)
+    ))?;
+    Ok(Verdict::Valid)
 }
 
 fn describe(command: &Command) -> String {

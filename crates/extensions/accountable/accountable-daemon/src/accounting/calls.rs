@@ -206,7 +206,9 @@ fn read_keys(state: &AccountState) -> anyhow::Result<MemberKeys> {
         "{file} is for another member or cluster"
     );
     anyhow::ensure!(
-        next.serial > now.serial && state.accountant.key_state(&next) == KeyState::Current,
+        next.serial > now.serial
+            && !new.is_revoked
+            && state.accountant.key_state(&next) == KeyState::Current,
         "{file} has serial {}, which is revoked or not newer: put a new key into the member's key files first",
         next.serial
     );

@@ -64,10 +64,10 @@ impl Subsystem for AccountDuties {
         });
         report.check("certificates of commits", uncertified.into_iter().chain(diverged));
         let awaited = last_status.awaits_certified_commits.then(|| {
-            let what = "The restored backup had certified commits, but commits are not certified.";
+            let what = "The restored backup had certified commits, so clients are refused until \
+                        commits are certified again.";
             process::PROTECTION_OFF.finding(Severity::Critical, what).with_remedy(
-                "Start every member, or remove the absent ones: certified commits resume once all \
-                 have connected. Keep clients away until then.",
+                "Start a majority of the members: certified commits resume once they have a leader.",
             )
         });
         report.check("promised protections", awaited);

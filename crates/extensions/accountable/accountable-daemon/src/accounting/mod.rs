@@ -165,7 +165,7 @@ impl Accounting {
         let me = Signatory { cluster: identity.cluster_id, member: identity.me.0, directory };
         let dir = &handle.host().config.data_dir;
         let signer = Arc::new(MemberSigner(keys.keys.clone()));
-        let verifier = Arc::new(RootVerifier::Member(Box::new(keys.keys.clone())));
+        let verifier = Arc::new(RootVerifier::member(&keys.keys));
         let accountant = Accountant::recover(me, signer, verifier, Journal::read(dir)?);
         let mut state = AccountState {
             journal: Journal::create(dir, &accountant.records())?,
@@ -180,6 +180,9 @@ impl Accounting {
         };
         for revocation in handle.inherited_revocations() {
             state.accountant.revoke(revocation, &mut state.effects);
+        }
+        for revocation in keys.keys.revocations() {
+            state.accountant.revoke(revocation.as_bytes(), &mut state.effects);
         }
         state.follow(handle);
         state.save(false)?;
@@ -323,7 +326,8 @@ impl Accounting {
                 self.handle.change_key_registry(&RegistryChange::Revoke(revocation.clone()));
             }
         }
-        if is_upkeep && cluster.leadership().1.is_some() {
+        // Clients wait for it, so the leader does not wait for the upkeep.
+        if cluster.leadership().1.is_some_and(|leader| is_upkeep || leader == self.me.member) {
             self.handle.resume_certified_commits();
         }
         if is_upkeep
@@ -347,7 +351,7 @@ impl Accounting {
             && attested == state.uncertified.0
             && attested < state.accountant.applied_index();
         state.uncertified = (attested, if waits { state.uncertified.1 + 1 } else { 0 });
-        let is_key_revoked = state.key_state() != KeyState::Current;
+        let is_key_revoked = state.key_state() != KeyState::Current || state.keys.keys.is_revoked;
         *self.last_status.lock() = AccountStatus {
             misdeeds: alarms.clone(),
             is_key_revoked,

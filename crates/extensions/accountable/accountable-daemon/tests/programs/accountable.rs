@@ -107,7 +107,7 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
     }
     check(home, &format!("{first} audit rotate-key"), 0, "node1, serial 2, current");
     check(home, "pki revoke pki --member node1 --serial 1", 0, "");
-    let revoke = format!("{third} audit revoke-key pki/members/node1/revoked-1.pem");
+    let revoke = format!("{third} audit revoke-key pki/root.pub");
     check(home, &revoke, 0, "node1, serial 1, revoked");
     check(home, &format!("{first} audit put k w --receipt r"), 0, "OK");
     assert!(demo.program.end(Signal::TERM).success());
@@ -127,6 +127,20 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
     altered[0].statements[0].body.sequence += 1;
     fs::write(home.join("altered"), MisdeedProof::encode_file(&altered)).unwrap();
     check(home, &format!("audit verify altered {root}"), 1, "signature does not match");
+
+    // A thief of the keys could have signed all that. Verifiers learn of it from the root's file.
+    let root_file = home.join("pki/root.pub");
+    let before = fs::read(&root_file).unwrap();
+    check(home, "pki revoke pki --member node3 --serial 1", 0, "");
+    check(home, &format!("audit verify misdeed.proof {root}"), 7, "node3 (key serial 1)");
+    let both = format!("ctl audit {root} --data-dir node1 --data-dir node2");
+    check(home, &both, 0, "records of revoked keys");
+    assert!(!run(home, &both).1.contains("node3"), "its statements are counted");
+    check(home, "pki revoke pki --member node2 --serial 1", 0, "");
+    check(home, &format!("audit verify r {root}"), 7, "rests on revoked keys");
+    check(home, "pki revoke pki --member node1 --serial 2", 0, "");
+    check(home, &format!("audit verify r {root} --signers 0"), 7, "rests on revoked keys");
+    fs::write(root_file, before).unwrap();
 
     // The running members detect the same by gossiping their statements.
     let demo = start(home, port);
@@ -168,4 +182,30 @@ fn parent_of_sites_is_not_converted() {
     let keys = signing_flags("a");
     let converted = format!("server --name a {} --consensus accountable {keys}", port_flags(port));
     check(home, &converted, 1, "a parent of sites");
+}
+
+#[test]
+fn member_takes_the_revocations_of_its_root_file_and_of_a_whole_file() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let home = home.path();
+    check(home, "pki init pki --members a,b,c,d", 0, "");
+    let revoke = |name| check(home, &format!("pki revoke pki --member {name} --serial 1"), 0, "");
+    revoke("b");
+    let flags = format!("--consensus accountable {}", signing_flags("a"));
+    let server = Program::server(home, "a", port, &flags);
+    let at = &local_url(port);
+    wait_for(at, &["audit", "status"], "b, serial 1, revoked");
+    revoke("c");
+    revoke("d");
+    let status = ctl_at_last(at, &["audit", "revoke-key", text(&home.join("pki/root.pub"))]);
+    assert_eq!(status.matches("serial 1, revoked").count(), 3, "{status}");
+    assert!(server.end(Signal::TERM).success());
+
+    revoke("a");
+    let _server = Program::server(home, "a", port, &flags);
+    let doctor = format!("ctl --endpoints {at} doctor");
+    quorate_test_support::wait_until("the finding", || {
+        run(home, &doctor).1.contains("signing-key-revoked")
+    });
 }

@@ -2,7 +2,10 @@
 
 use std::{path::Path, sync::Arc};
 
-use quorate_etcd_api::backend::Backend;
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    layers::BackendLayers,
+};
 use quorate_etcd_disk::backup::{Database, Export, NewMember, restore};
 use quorate_etcd_kv::{COMMAND_VERSION, Command};
 use quorate_etcd_server::{
@@ -55,6 +58,12 @@ fn restored_accountable_cluster_keeps_its_revocations_and_certifies_again() {
     // The replicated registry is that of a member of 0.2.0, which inherits nothing.
     assert!(new.key_registry().unwrap().revocations.is_empty());
     assert!(!certifies(&cluster));
+    let refuses =
+        || matches!(BackendLayers::admit_client(&*new), Err(ServerError::RestoreUnfinished(_)));
+    assert!(refuses());
     new.resume_certified_commits();
     cluster.run_until(certifies);
+    assert!(refuses(), "no majority has signed the state yet");
+    new.certify(u64::MAX);
+    assert!(!refuses());
 }

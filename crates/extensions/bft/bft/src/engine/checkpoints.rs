@@ -13,7 +13,7 @@ use crate::{
     protocol::{
         CheckpointCert, CheckpointShare, CommittedLedger, Message, QuorumCert, Statement,
         checkpoint::digest,
-        codec::{Checked, frame},
+        codec::{Checked, frame, unframe},
         liars_tolerated,
     },
 };
@@ -57,6 +57,19 @@ impl Checkpoints {
 }
 
 impl<C: Crypto> Engine<C> {
+    /// Whether a [verified](crate::verify_anchor) anchor passes through the end of each epoch that
+    /// this member has left. One that does not is of another cluster with the same genesis.
+    pub fn is_continued_by(&self, anchor: &[u8]) -> bool {
+        let endings = &self.checkpoints.endings;
+        unframe(self.config.genesis.cluster, anchor).is_ok_and(|chain: Vec<CheckpointCert>| {
+            chain
+                .iter()
+                .take(endings.len())
+                .map(|it| &it.ledger)
+                .eq(endings.iter().map(|it| &it.ledger))
+        })
+    }
+
     /// Counts a committed block, and begins a checkpoint if one is due.
     pub(super) fn count_for_checkpoint(&mut self, bytes: usize) {
         let checkpoints = &mut self.checkpoints;
@@ -148,6 +161,8 @@ impl<C: Crypto> Engine<C> {
         let (height, hash) = ending.map_or((0, self.signer.genesis), |end| (end.height, end.hash));
         let epoch = self.ledger.epoch;
         let members = self.ledger.members.clone();
+        self.signer.enter_epoch(&members, hash);
+        self.sign_batches_again();
         let base = QuorumCert::base(epoch, height, hash);
         self.epoch = Epoch::new(base, &self.ledger, self.config.mutant);
         self.checkpoints.shares.clear();

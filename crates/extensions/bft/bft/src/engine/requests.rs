@@ -164,6 +164,13 @@ impl<C: Crypto> Engine<C> {
         }
     }
 
+    /// Signs the batches that wait for a new epoch, whose nonce may differ.
+    pub(super) fn sign_batches_again(&mut self) {
+        for batch in &mut self.outbox.sealed {
+            batch.sign(&self.signer);
+        }
+    }
+
     /// Sends this member's batches to a new leader.
     pub(super) fn resend_batches(&mut self) {
         self.outbox.proposed = BatchNumber::default();

@@ -65,8 +65,12 @@ impl SignedBatch {
         body: &Body,
     ) -> Self {
         let mut batch = Self { origin, number, body: body.encode(), signature: Bytes::new() };
-        batch.signature = signer.sign(batch.statement(signer));
+        batch.sign(signer);
         batch
+    }
+
+    pub(crate) fn sign(&mut self, signer: &Signer<impl Crypto>) {
+        self.signature = signer.sign(self.statement(signer));
     }
 
     pub(crate) fn verify(&self, signer: &Signer<impl Crypto>, members: &[Member]) -> Checked {

@@ -72,7 +72,7 @@ pub(crate) fn digest(signer: &Signer<impl Crypto>, ledger: &CommittedLedger, sta
     signer.hash(Hashed::Checkpoint, &(ledger.clone(), state))
 }
 
-/// Checks certificates of consecutive epochs, the first of which has these members.
+/// Checks certificates of consecutive epochs, the first of which has this signer and these members.
 pub(crate) fn verify_chain<'a>(
     signer: &Signer<impl Crypto>,
     mut epoch: u64,
@@ -81,16 +81,18 @@ pub(crate) fn verify_chain<'a>(
 ) -> Checked {
     let ending = chain.split_last().ok_or(Refusal::NoQuorum)?.1;
     Refusal::Malformed.unless(ending.iter().all(|cert| cert.ledger.next_members.is_some()))?;
+    let mut signer = signer.by_ref();
     for cert in chain {
         Refusal::WrongEpoch.unless(cert.ledger.epoch == epoch)?;
         let quorum = members.len() - liars_tolerated(members.len());
         check_signers(cert.shares.iter().map(|share| share.signer), quorum)?;
-        let digest = digest(signer, &cert.ledger, cert.state);
+        let digest = digest(&signer, &cert.ledger, cert.state);
         for share in &cert.shares {
             let statement = Statement::Checkpoint { height: cert.ledger.height, digest };
             signer.verify(members, share.signer, statement, &share.signature)?;
         }
         (epoch, members) = cert.ledger.successors();
+        signer.enter_epoch(members, cert.ledger.hash);
     }
     Ok(())
 }

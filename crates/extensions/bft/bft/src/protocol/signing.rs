@@ -1,5 +1,5 @@
 //! The encodings that are signed and hashed. Each kind has its own tag, and all are bound to the
-//! genesis.
+//! genesis. Signatures may be bound to their epoch's [nonce](Crypto::signs_with_nonce) too.
 
 use bytes::Bytes;
 
@@ -51,26 +51,37 @@ pub(crate) enum Hashed {
     Checkpoint = 19,
 }
 
-/// One member's cryptography, bound to one genesis.
+/// One member's cryptography, bound to one genesis and to one epoch's nonce.
 #[derive(Debug, Clone)]
 pub struct Signer<C> {
     pub(crate) crypto: C,
     pub(crate) genesis: Hash,
+    nonce: Option<Hash>,
 }
 
 impl<C: Crypto> Signer<C> {
-    /// Fails if the genesis has no valid list of members.
+    /// The signer of epoch 0. Fails if the genesis has no valid list of members.
     pub fn new(genesis: &Genesis, crypto: C) -> Result<Self, Error> {
-        let mut signer = Self { crypto, genesis: Hash::default() };
+        let mut signer = Self { crypto, genesis: Hash::default(), nonce: None };
         let members = sorted_members(genesis.members.clone())?;
         let distances = (genesis.checkpoint_blocks, genesis.checkpoint_bytes);
         signer.genesis = signer.hash(Hashed::Genesis, &(genesis.cluster, (members, distances)));
+        signer.enter_epoch(&genesis.members, signer.genesis);
         Ok(signer)
+    }
+
+    /// Turns to the epoch of `members`, which begins after the block with the hash `base`.
+    pub(crate) fn enter_epoch(&mut self, members: &[Member], base: Hash) {
+        self.nonce = self.crypto.signs_with_nonce(members).then_some(base);
+    }
+
+    pub(crate) fn by_ref(&self) -> Signer<&C> {
+        Signer { crypto: &self.crypto, genesis: self.genesis, nonce: self.nonce }
     }
 
     /// This member's signature.
     pub fn sign(&self, statement: Statement) -> Bytes {
-        self.crypto.sign(&self.bound(0, &statement))
+        self.crypto.sign(&self.signed_bytes(statement))
     }
 
     /// Checks that `signer` is among `members` and has signed.
@@ -84,12 +95,19 @@ impl<C: Crypto> Signer<C> {
         let member = members.iter().find(|member| member.id == signer);
         let key = &member.ok_or(Refusal::Stranger)?.key;
         Refusal::Oversized.unless(signature.len() <= FIELD_BYTES_MAX)?;
-        let statement = self.bound(0, &statement);
+        let statement = self.signed_bytes(statement);
         Refusal::BadSignature.unless(self.crypto.verify(key, &statement, signature))
     }
 
     pub(crate) fn hash(&self, kind: Hashed, value: &impl Wire) -> Hash {
         self.crypto.hash(&self.bound(kind as u8, value))
+    }
+
+    fn signed_bytes(&self, statement: Statement) -> Vec<u8> {
+        match self.nonce {
+            None => self.bound(0, &statement),
+            Some(nonce) => self.bound(1, &(nonce, statement)),
+        }
     }
 
     fn bound(&self, tag: u8, value: &impl Wire) -> Vec<u8> {

@@ -1,7 +1,8 @@
-//! Members on old copies of their logs, stopped members, and revoked keys.
+//! Members on old copies of their logs, stopped members, revoked keys, and clusters with one genesis.
 
 use bytes::Bytes;
-use quorate_bft::{Effect, Refusal};
+use quorate_bft::{Effect, Event, Member, Refusal, protocol::Message, verify_anchor};
+use quorate_bft_sim::stand_in::{CLUSTER, StandInKey, WITH_NONCE, members};
 
 use crate::cluster::Cluster;
 
@@ -80,4 +81,64 @@ fn revoked_leader_is_replaced_and_its_requests_do_not_execute() {
     // It gains nothing by connecting under another member's id.
     let proposal = cluster.sent.iter().find(|(from, ..)| *from == 1).unwrap().2.clone();
     assert_eq!(cluster.deliver(3, 4, proposal), Some(Refusal::Revoked));
+}
+
+/// A cluster in epoch 1, whose members have this description. Its genesis is always the same.
+fn in_second_epoch(info: &'static str, first_request: &'static str) -> Cluster {
+    let mut cluster = Cluster::checkpointing(4);
+    cluster.submit(2, first_request);
+    let next: Vec<_> =
+        members(1..=4).into_iter().map(|it| Member { info: info.into(), ..it }).collect();
+    for id in 1..=3 {
+        cluster.step(id, Event::Approve(next.clone()));
+    }
+    cluster.wait(1000);
+    assert!((1..=4).all(|id| cluster.status(id).epoch == 1));
+    cluster
+}
+
+#[test]
+fn nonce_keeps_out_what_an_earlier_cluster_with_the_same_genesis_has_signed() {
+    for (info, refusal) in [("plain", None), (WITH_NONCE, Some(Refusal::BadSignature))] {
+        let mut earlier = in_second_epoch(info, "earlier");
+        earlier.cut.insert(4);
+        earlier.wait(20_000);
+        earlier.submit(3, "replayed");
+        let mut cluster = in_second_epoch(info, "acknowledged");
+        let last = |of, is_wanted: fn(&Message) -> bool| {
+            earlier.messages(of).filter(is_wanted).last().unwrap().encode(CLUSTER)
+        };
+        let batch = last(3, |it| matches!(it, Message::Batch { .. }));
+        let anchor = last(1, |it| matches!(it, Message::Anchor { .. }));
+        let status = last(1, |it| matches!(it, Message::Status { .. }));
+        for message in [batch, anchor, status] {
+            assert_eq!(cluster.deliver(4, 2, message), refusal, "{info}");
+        }
+
+        let [theirs, ours] = [&earlier, &cluster].map(|it| it.members[&1].anchor.clone().unwrap());
+        verify_anchor(&cluster.genesis, &StandInKey(0), &theirs).unwrap();
+        let engine = &cluster.members[&2].engine;
+        assert_eq!([theirs, ours].map(|it| engine.is_continued_by(&it)), [false, true]);
+    }
+}
+
+#[test]
+fn batch_that_waits_for_an_epoch_with_a_nonce_executes_and_a_restart_keeps_the_nonce() {
+    let mut cluster = in_second_epoch(WITH_NONCE, "first");
+    cluster.cut.insert(4);
+    cluster.submit(4, "waited");
+    let next: Vec<_> =
+        members(1..=5).into_iter().map(|it| Member { info: WITH_NONCE.into(), ..it }).collect();
+    cluster.cut.clear();
+    // The fourth member has the blocks, but its batch reaches nobody before the epoch ends.
+    for id in 1..=3 {
+        cluster.step(id, Event::Approve(next.clone()));
+    }
+    cluster.wait(5000);
+    assert_eq!(cluster.status(4).epoch, 2);
+    assert_eq!(cluster.executed(1), ["first", "waited"]);
+    cluster.start(2, cluster.members[&2].anchor.clone());
+    cluster.submit(2, "restarted");
+    cluster.wait(5000);
+    assert_eq!(cluster.executed(1), ["first", "waited", "restarted"]);
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft::{self as bft, protocol, verify_anchor};
@@ -112,12 +112,17 @@ impl BftNode {
         let peer = format!("{from:x}");
         let checked = self.continue_download(from, bytes).and_then(|whole| {
             let Some(download) = whole else { return Ok(None) };
+            // Blocks may have arrived meanwhile.
+            if download.height <= self.engine.status().height {
+                return Ok(None);
+            }
+            let is_ours = self.engine.is_continued_by(&download.anchor);
+            ensure!(is_ours, "it is of another cluster with the same keys");
             Ok(Some((download.height, download.anchor.clone(), download.finish()?)))
         });
         let (height, anchor, (digest, files)) = match checked {
-            // Blocks may have arrived meanwhile.
-            Ok(Some(whole)) if whole.0 > self.engine.status().height => whole,
-            Ok(_) => return Ok(()),
+            Ok(Some(whole)) => whole,
+            Ok(None) => return Ok(()),
             Err(error) => {
                 tracing::warn!(peer, error = format!("{error:#}"), "a snapshot is refused");
                 shared.metrics.snapshots_unreceived.feed([&peer], Counter::increment);

@@ -34,13 +34,8 @@ use quorate_bft::{self as bft, REQUEST_BYTES_MAX, protocol::liars_tolerated};
 use quorate_etcd_api::{
     backend::ServerError, metrics::Metrics, open_views::STREAMS_SPARED, watches::Watches,
 };
-use quorate_etcd_kv::{
-    Command,
-    auth::{Caller, ROOT},
-    watch::WatchLimits,
-};
+use quorate_etcd_kv::watch::WatchLimits;
 use quorate_etcd_member::{AutoCompactor, ServerConfig};
-use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_host::{milliseconds, nanoseconds, wall_clock_ms};
 use quorate_keys::signing::MemberKeys;
 use quorate_raft::Mono;
@@ -102,6 +97,8 @@ pub struct BftNode {
     space: SpaceUpkeep,
     catch_up: CatchUp,
     compactor: AutoCompactor,
+    /// This member's last vote for a value that it kept below the feature level.
+    setting_vote: Option<u64>,
     next_tick: Instant,
     clock: VoteClock,
     gossip: KeyGossip,
@@ -156,11 +153,12 @@ impl BftNode {
         let mut log =
             RecordLog::open(Arc::clone(&directory.vfs), &directory.path.join("wal"), wal)?;
         let revocations = directory.stored_revocations()?;
-        let settings = directory.stored_settings()?;
+        let mut settings = directory.stored_settings()?;
         origin.note_root(&keys, &mut directory)?;
         let (files, certified) = StateFiles::start(directory)?;
         let mut machine = machine_at(&certified, &metrics)?;
         origin.prepare(&mut machine);
+        settings.agreed = machine.settings.values();
         let reader = machine.reader()?;
         let revocations = Revocations::load(&revocations, &reader, &keys)?;
         let published = Published {
@@ -168,6 +166,7 @@ impl BftNode {
             members: Vec::new(),
             committed_at: None,
             lease_clock_ms: 0,
+            nonce: machine.nonce(),
             keys: 0,
             live_bytes: 0,
             quota_bytes: config.quota_in_force(settings.values()),
@@ -208,6 +207,8 @@ impl BftNode {
         shared.log_settings();
         let mut effects = Vec::new();
         let engine = start_engine(&shared, &certified, &mut log, &mut effects)?;
+        shared.take_root_revocations(engine.members());
+        crate::duties::warn_without_nonce(&shared, engine.members());
         let status = engine.status();
         // A late answer to an earlier process must match no question.
         shared.next_question.store(status.incarnation.rotate_left(32), Relaxed);
@@ -226,6 +227,7 @@ impl BftNode {
             initial_auth: InitialAuth::default(),
             catch_up: CatchUp::default(),
             compactor: AutoCompactor::new(config.auto_compaction, Mono(0)),
+            setting_vote: None,
             next_tick: Instant::now(),
             clock: VoteClock::default(),
             gossip: KeyGossip::default(),
@@ -338,6 +340,7 @@ impl BftNode {
         self.waiters.retry();
         self.tend_space();
         self.spread_revocations();
+        self.replicate_own_settings();
         self.handle.0.outcomes.expire();
         self.note_withdrawals();
         let shared = Arc::clone(&self.handle.0);
@@ -373,9 +376,7 @@ impl BftNode {
         let asks = status.leader == shared.origin.member_id() || self.machine.requires_signatures();
         if let Some(revision) = due.filter(|_| asks) {
             tracing::info!(revision, "auto compaction");
-            let compaction = Command::Compaction(CompactionRequest { revision, physical: false });
-            let command = Command::By(Caller::certified(ROOT), Box::new(compaction));
-            self.waiters.admit_own(Request::Command(command.encode()));
+            self.waiters.admit_own(self.auto_compaction(revision));
         }
         self.publish_report();
         Ok(())
@@ -509,11 +510,13 @@ impl BftNode {
         let mut published = shared.published.lock();
         (published.members_epoch, published.members) = (epoch, members.clone());
         drop(published);
+        self.machine.enter_epoch(&members);
         (self.members, self.approvals) = (members, Approvals::default());
         self.enforce_revocations();
     }
 
     fn publish_state(&mut self, height: u64) -> Result<()> {
+        self.publish_settings();
         let shared = &self.handle.0;
         shared.reader.store(Arc::new(self.machine.reader()?));
         shared.outcomes.are_required.store(self.machine.requires_signatures(), Relaxed);
@@ -522,6 +525,7 @@ impl BftNode {
         let mut published = shared.published.lock();
         (published.report.height, published.lease_clock_ms) = (height, lease_clock_ms);
         (published.keys, published.is_purging) = (self.machine.keys, self.machine.is_purging);
+        published.nonce = self.machine.nonce();
         published.disk_alarms = self.machine.disk_alarms(self.members.len());
         published.is_quota_closed =
             crate::request::is_quota_closed(self.machine.quota_bytes(self.members.len()));

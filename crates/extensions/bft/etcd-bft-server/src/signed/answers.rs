@@ -20,9 +20,10 @@ use tokio::task::yield_now;
 use super::{internal, port::ReplyPort};
 use crate::{
     backend::described,
+    members::{finalized, is_finalized},
     outcomes::{BlockState, Kept},
     shared::Approval,
-    state::{Outcome, Step, remaining_seconds},
+    state::{Outcome, Step, cluster_hash, remaining_seconds},
 };
 
 /// The steps of a read between two yields to other calls.
@@ -33,7 +34,7 @@ type Response = Result<Vec<u8>, ServerError>;
 /// Whether [`body`] waits for other members. Otherwise it only reads, and may be started over.
 pub(super) fn waits_for_members(kept: &Kept) -> bool {
     let mut steps = kept.0.statement.iter().flat_map(|(_, steps)| steps);
-    steps.any(|step| matches!(step, Step::ChangeMembers(_) | Step::Adopted))
+    steps.any(|step| matches!(step, Step::ChangeMembers(_) | Step::Finalize | Step::Adopted))
 }
 
 /// The body of this member's confirmation; `None` if its responses need more than `bytes_max`.
@@ -53,7 +54,10 @@ pub(crate) async fn body(
             MemberKey { id: it.id, key: if is_revoked { Bytes::new() } else { it.key.clone() } }
         };
         let view = View {
-            genesis: member.genesis_hash().to_vec().into(),
+            genesis: cluster_hash(&**state.reader.view(), member.genesis_hash())
+                .map_err(internal)?
+                .to_vec()
+                .into(),
             clock_ms: state.clock_ms,
             revision: state.reader.revision(),
             requires_signatures: state.requires_signatures,
@@ -83,6 +87,10 @@ pub(crate) async fn body(
             Step::ReadTxn(txn) => replier.txn(txn).await,
             Step::ChangeMembers(change) => {
                 Box::pin(replier.change(member, change, executed.deadline_ms)).await?
+            }
+            Step::Finalize => {
+                Box::pin(replier.finalize(member, executed.deadline_ms)).await?;
+                Ok(replier.bare())
             }
             Step::Setting(_) => Ok(replier.bare()),
             Step::Adopted => {
@@ -131,6 +139,36 @@ impl Replier<'_> {
         let revision = header.map_or(self.state.reader.revision(), |it| it.revision);
         let Self { cluster_id, member_id, .. } = *self;
         pb::ResponseHeader { cluster_id, member_id, revision, ..Default::default() }
+    }
+
+    /// Approves the feature level, and waits for it. Each member asks the others for their builds,
+    /// and may get other answers, so no refusal is signed.
+    async fn finalize(&self, member: &impl ReplyPort, deadline_ms: u64) -> Result<(), ServerError> {
+        let before = &self.state.members;
+        if is_finalized(before) {
+            return Ok(());
+        }
+        member.check_builds(before).await?;
+        self.approve(member, &finalized(before), deadline_ms).await
+    }
+
+    /// Approves `next` in place of the block's members, and waits until they have changed.
+    async fn approve(
+        &self,
+        member: &impl ReplyPort,
+        next: &[bft::Member],
+        deadline_ms: u64,
+    ) -> Result<(), ServerError> {
+        let before = &self.state.members;
+        if member.listed() == *before && before != next {
+            let deadline_ms = Some(deadline_ms);
+            let approval = Approval { before: before.clone(), next: next.to_vec(), deadline_ms };
+            member.approve_and_wait(approval, before).await?;
+        }
+        if member.listed() != next {
+            return Err(ServerError::Refused("the members have changed meanwhile".into()));
+        }
+        Ok(())
     }
 
     /// A response that has nothing but its header, which is the first field of all.
@@ -330,17 +368,7 @@ impl Replier<'_> {
             Err(error) => return Ok(Err(error)),
             Ok(planned) => planned,
         };
-        if member.listed() == *before && *before != next {
-            let approval = Approval {
-                before: before.clone(),
-                next: next.clone(),
-                deadline_ms: Some(deadline_ms),
-            };
-            member.approve_and_wait(approval, before).await?;
-        }
-        if member.listed() != next {
-            return Err(ServerError::Refused("the members have changed meanwhile".into()));
-        }
+        self.approve(member, &next, deadline_ms).await?;
         let header = self.header();
         let members = described(&next, &self.state.reader);
         Ok(Ok(if is_add {

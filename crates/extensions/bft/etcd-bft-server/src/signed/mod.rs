@@ -20,9 +20,11 @@ use quorate_calls::rules;
 use quorate_etcd_api::{
     Front, ReaderThreads,
     backend::{Backend, ServerError},
+    handle::retention,
+    layers::BackendLayers,
     serve::{Running, ServeConfig, ServeError, serve},
 };
-use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_kv::{AutoCompaction, Command, RequestError};
 use quorate_etcd_signed::wire::{
     Action, Ask, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_BODY,
     RequestId, SUBMIT_PATH, Statement, Submission, WATCH_PATH, view_id,
@@ -95,7 +97,8 @@ impl SignedService {
                 if HEAD_BYTES + encoded.len() > REQUEST_BYTES_MAX {
                     return Err(ServerError::RequestTooLarge);
                 }
-                if !self.handle.0.admits_growth(|| encoded.len()) && grows(statement) {
+                self.check_retention(&statement).await?;
+                if !self.handle.0.admits_growth(|| encoded.len()) && grows(&statement) {
                     return Err(RequestError::NoSpace.into());
                 }
                 (id, Some(Request::Signed(encoded)))
@@ -120,6 +123,28 @@ impl SignedService {
         };
         let limit = self.handle.0.config.request_timeout();
         timeout(limit, confirm).await.unwrap_or(Err(ServerError::Timeout))
+    }
+
+    /// Refuses to order a compaction that cuts into a protected retention. No member can lower the
+    /// revision that a client has signed.
+    async fn check_retention(&self, statement: &Statement) -> Result<(), ServerError> {
+        if self.handle.protected_retention().is_none() {
+            return Ok(());
+        }
+        let revision = |it| if let Command::Compaction(it) = it { Some(it.revision) } else { None };
+        let Some(asked) = commands(statement).filter_map(revision).max() else { return Ok(()) };
+        self.handle.read_barrier().await?;
+        let retention = self.handle.protected_retention().unwrap_or(AutoCompaction::Off);
+        let reader = self.handle.reader();
+        let floor = tokio::task::spawn_blocking(move || retention::floor(retention, &reader));
+        if asked > floor.await.map_err(internal)?? {
+            return Err(ServerError::Refused(
+                "with --protect-retention, a signed compaction must not cut into the retention: \
+                 leave it to automatic compaction, or shorten auto-compaction-retention"
+                    .into(),
+            ));
+        }
+        Ok(())
     }
 
     /// The signed reply; `None` if its responses need more than `bytes_max`.
@@ -174,7 +199,8 @@ impl SignedService {
         let Ok(statement) = Statement::decode(envelope.statement.clone()) else {
             return refused("the signed request is malformed");
         };
-        if *statement.genesis != shared.origin.genesis_hash() {
+        let nonce = shared.published.lock().nonce;
+        if *statement.genesis != nonce.unwrap_or_else(|| shared.origin.genesis_hash()) {
             return refused("the request is signed for another founding of the cluster");
         }
         let claims = self.certificates.lock().claims(&statement.certificate).map_err(invalid)?;
@@ -273,14 +299,19 @@ impl Service for SignedService {
 }
 
 /// Whether a statement can make the state larger.
-fn grows(statement: Statement) -> bool {
-    let grows = |operation| {
+fn grows(statement: &Statement) -> bool {
+    commands(statement).any(|it| Traits::of(&it).is_some_and(|traits| traits.grows))
+}
+
+/// The commands of a statement that a block could run.
+fn commands(statement: &Statement) -> impl Iterator<Item = Command> + use<> {
+    let command = |operation| {
         let Action::Command(command) = Operation::decode(operation).ok()?.action? else {
             return None;
         };
         let fits = Command::operations(&command) <= BLOCK_OPERATIONS_MAX;
-        Traits::of(&Command::decode(fits.then_some(&command)?).ok()?).filter(|it| it.grows)
+        Command::decode(fits.then_some(&command)?).ok()
     };
-    let operations = Operations::decode(statement.operations).unwrap_or_default();
-    operations.list.into_iter().find_map(grows).is_some()
+    let operations = Operations::decode(statement.operations.clone()).unwrap_or_default();
+    operations.list.into_iter().filter_map(command)
 }

@@ -25,6 +25,12 @@ pub(crate) trait ReplyPort: Sync {
         change: MembersChange,
     ) -> impl Future<Output = Result<(u64, Vec<bft::Member>), ServerError>> + Send;
 
+    /// Refuses the feature level unless each of `members` supports it.
+    fn check_builds(
+        &self,
+        members: &[bft::Member],
+    ) -> impl Future<Output = Result<(), ServerError>> + Send;
+
     /// Approves a change, and resolves when the members are no longer `before`.
     fn approve_and_wait(
         &self,
@@ -59,6 +65,10 @@ impl ReplyPort for BftHandle {
         change: MembersChange,
     ) -> Result<(u64, Vec<bft::Member>), ServerError> {
         Self::next_members(self, before, change).await
+    }
+
+    async fn check_builds(&self, members: &[bft::Member]) -> Result<(), ServerError> {
+        Self::check_builds(self, members).await
     }
 
     async fn approve_and_wait(

@@ -59,6 +59,11 @@ impl Layers {
         self.0.lock().digest.bytes()
     }
 
+    /// The hash of all keys and values; the same on every member.
+    pub(crate) fn hash(&self) -> bft::Hash {
+        self.0.lock().digest.state().hash
+    }
+
     /// Ends the open batch at a checkpoint.
     pub(crate) fn freeze(&self, height: u64) -> bft::State {
         let stack = &mut *self.0.lock();

@@ -16,7 +16,8 @@ use quorate_bft::{self as bft, protocol::liars_tolerated};
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, View};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics};
 use quorate_etcd_kv::{
-    Budget, Command, Committed, LeaseChange, Reader, Reply, RevisionEvents, Store, WorkKind,
+    Budget, COMPACTION_SETTING, Command, Committed, LeaseChange, PURGE_CHANGE_STEPS, Reader, Reply,
+    RevisionEvents, Store, WorkKind,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
@@ -32,15 +33,25 @@ use super::{
     allowance::{Allowances, BLOCK_OPERATIONS_MAX, CHECKPOINT_KEPT_BYTES_MAX, COMMAND_STEPS_MAX},
     disk_alarm::{self, merge_alarms},
     leases::Leases,
+    settings::AgreedSettings,
     signers::Signers,
 };
-use crate::request::{Announcement, Request, Traits};
+use crate::{
+    members::is_finalized,
+    request::{Announcement, Request, Traits},
+    settings,
+};
 
 pub(super) const TOTALS_KEY: &[u8] = b"totals";
 /// How many changes each block examines for purging, beside two for each change that it makes.
 const PURGE_STEP: usize = 1_000;
 /// The [`Budget`] of one slice of a block's purge: 32 MiB, which are read and hashed.
 const PURGE_SLICE_STEPS: usize = 65_536;
+/// The same from the feature level on: 4 MiB. Where a block's purge ends then depends on it.
+const BOUNDED_SLICE_STEPS: usize = 8_192;
+/// From the feature level on, the bytes that each block reads and removes for purging, beside four
+/// for each byte that it adds. A value is read once and removed once, so the purge keeps up.
+const PURGE_BYTES: usize = 16 << 20;
 /// How many leases one block expires, beside one for each of its operations.
 const EXPIRY_STEP: usize = 1_000;
 /// The bytes by which queued commands may grow a compared value without being counted.
@@ -92,6 +103,9 @@ pub(crate) struct Machine {
     announced: BTreeMap<u64, Announcement>,
     /// The size of the cluster, as of the block that is being applied.
     members: usize,
+    /// Whether that block's epoch is at the feature level.
+    is_finalized: bool,
+    pub(crate) settings: AgreedSettings,
     /// The bytes of the growing commands that this process has applied during the alarm for full
     /// disks. It is not replicated, and decides only what this member announces.
     pub(crate) overrun_bytes: u64,
@@ -109,6 +123,8 @@ pub(crate) struct Machine {
     pub(crate) is_purging: bool,
     /// The changes that the last block has yet to examine for purging.
     purge_owed: usize,
+    /// From the feature level on, the steps that it may yet spend on their values.
+    purge_steps_left: Option<usize>,
 }
 
 /// The announcement of each member that has started.
@@ -132,6 +148,8 @@ impl Machine {
             leases: Leases::load(&*view, clock_ms, agreed_ms)?,
             announced: announcements(&*view)?,
             members: 0,
+            is_finalized: false,
+            settings: AgreedSettings::load(&*view)?,
             overrun_bytes: 0,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
@@ -146,6 +164,7 @@ impl Machine {
             metrics,
             is_purging: false,
             purge_owed: 0,
+            purge_steps_left: None,
         })
     }
 
@@ -158,6 +177,11 @@ impl Machine {
     /// The number of leases, and the time on their clock.
     pub(crate) fn leases(&self) -> (usize, u64) {
         (self.leases.len(), self.leases.clock_ms)
+    }
+
+    /// Takes the members of the epoch whose blocks follow.
+    pub(crate) fn enter_epoch(&mut self, members: &[bft::Member]) {
+        self.is_finalized = is_finalized(members);
     }
 
     /// Applies a block of a cluster of size `members`. `reply_room` gives the most bytes that may
@@ -174,12 +198,14 @@ impl Machine {
     ) -> Result<BlockOutput> {
         self.finish_purge()?;
         self.members = members;
+        let bytes_before = self.layers.bytes();
         self.leases.advance(block.time_ms);
         self.allowances.begin_block(self.leases.clock_ms);
         self.begin_signed();
         for batch in &block.batches {
             for bytes in &batch.requests {
                 let (number, request) = Request::decode(bytes.clone());
+                let request = request.and_then(|it| self.at_level(it));
                 let waiter = batch.own.then(|| (number, reply_room(number)));
                 if let Some(answer) = self.request(request, waiter, batch.origin, members)? {
                     self.output.answers.extend(waiter.map(|_| (number, answer)));
@@ -190,12 +216,17 @@ impl Machine {
         self.expire()?;
         let changes: usize = self.output.revisions.iter().map(|it| it.changes()).sum();
         self.purge_owed = PURGE_STEP + 2 * changes;
+        let added = self.layers.bytes().saturating_sub(bytes_before);
+        let purge_bytes = PURGE_BYTES.saturating_add((4 * added).try_into().unwrap_or(usize::MAX));
+        self.purge_steps_left = self.is_finalized.then(|| Budget::steps_for_bytes(purge_bytes));
         self.purge_slice()?;
         if let Some(next) = &block.next_members {
             let is_gone = |id: &u64, _: &mut _| next.iter().all(|member| member.id != *id);
             for (id, _) in self.announced.extract_if(.., is_gone) {
                 self.own_writes.delete(ANNOUNCED, id.to_be_bytes());
             }
+            let is_member = |id| next.iter().any(|member| member.id == id);
+            self.settings.keep_votes(is_member, &mut self.own_writes);
         }
         self.commit_own()?;
         Ok(std::mem::take(&mut self.output))
@@ -209,9 +240,14 @@ impl Machine {
 
     /// Continues the purge that is owed, for a bounded number of bytes.
     pub(crate) fn purge_slice(&mut self) -> Result<()> {
-        let mut slice = Budget::new(PURGE_SLICE_STEPS);
-        self.is_purging = self.store.purge_changes(&mut self.purge_owed, &mut slice)?;
-        if !self.is_purging {
+        let steps = self.purge_steps_left.map_or(PURGE_SLICE_STEPS, |_| BOUNDED_SLICE_STEPS);
+        let owed = self.purge_owed;
+        self.is_purging =
+            self.store.purge_changes(&mut self.purge_owed, &mut Budget::new(steps))?;
+        // The number of changes has its own bound, so only the steps for their values count.
+        let value_steps = steps.saturating_sub((owed - self.purge_owed) * PURGE_CHANGE_STEPS);
+        self.purge_steps_left = self.purge_steps_left.map(|it| it.saturating_sub(value_steps));
+        if !self.is_purging || self.purge_steps_left == Some(0) {
             self.purge_owed = 0;
         }
         Ok(())
@@ -233,6 +269,19 @@ impl Machine {
         self.own_writes.put(TOTALS, TOTALS_KEY, totals);
         self.commit_own()?;
         Ok(self.layers.freeze(height))
+    }
+
+    /// The request as the epoch's feature level reads it. Below the level the newer kinds are
+    /// malformed, as they are for earlier releases.
+    fn at_level(&self, request: Request) -> Option<Request> {
+        let is_newer = matches!(request, Request::Setting(_) | Request::AutoCompaction { .. });
+        if is_newer && !self.is_finalized {
+            return None;
+        }
+        let Request::AutoCompaction { version, revision } = request else { return Some(request) };
+        // A member that lagged may have planned it by a shorter retention.
+        let is_current = version == self.settings.version(COMPACTION_SETTING);
+        Some(if is_current { Request::compaction(revision) } else { Request::Barrier })
     }
 
     /// Returns the answer, unless it follows when the run is applied.
@@ -279,6 +328,14 @@ impl Machine {
                 }
                 Outcome::Done
             }
+            // With signatures, votes only bring in the values from below the feature level.
+            Some(Request::Setting(change)) if change.version > 0 && self.refuses_unsigned() => {
+                return Ok(Some(self.skip(origin, "unsigned", Err(settings::unsigned()))));
+            }
+            Some(Request::Setting(change)) if settings::check(&change).is_ok() => {
+                self.settings.vote(origin, &change, liars_tolerated(members), &mut self.own_writes);
+                Outcome::Done
+            }
             Some(Request::Command(command))
                 if let Ok(decoded) = Command::decode(&command)
                     && let Some(traits) = Traits::of(&decoded) =>
@@ -289,7 +346,8 @@ impl Machine {
                 let queued = Queued { command, waiter, slot: None };
                 return self.command(queued, &decoded, traits, origin, members);
             }
-            Some(Request::Command(_)) | None => {
+            Some(Request::Command(_) | Request::Setting(_) | Request::AutoCompaction { .. })
+            | None => {
                 let error = ServerError::Internal("the request is malformed".into());
                 return Ok(Some(self.skip(origin, "request", Err(error))));
             }

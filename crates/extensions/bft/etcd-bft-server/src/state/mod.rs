@@ -2,6 +2,7 @@
 //!
 //! - `machine` applies blocks; `leases` keeps their time; `allowance` bounds each member's work;
 //! - `signers` has the sessions and keys of signed requests; `disk_alarm` counts full disks;
+//! - `settings` has the quota and automatic compaction;
 //! - `layers` holds in memory what is newer than the last certified checkpoint;
 //! - `digest` hashes the state incrementally, so a checkpoint costs the same at any size;
 //! - `files` stores certified checkpoints, and `restoring` a backup as the first state.
@@ -14,6 +15,7 @@ mod layers;
 mod leases;
 mod machine;
 mod restoring;
+mod settings;
 mod signers;
 
 use quorate_engine::Table;
@@ -33,7 +35,9 @@ pub(crate) use self::{
     machine::{BlockOutput, Machine, Outcome, announcements},
 };
 pub(crate) use self::{
-    machine::signed::{Executed, Step, Trust, caller_of, needs_no_signature, unsigned},
+    machine::signed::{
+        Executed, Step, Trust, caller_of, cluster_hash, needs_no_signature, unsigned,
+    },
     signers::{Certificates, has_run, is_revoked},
 };
 
@@ -43,7 +47,7 @@ quorate_engine::replicated_tables! {
     pub(crate) const REPLICATED;
 
     const TOTALS = "bft_totals" {
-        /// The lease clock, the number of keys, and the members' debts of work.
+        /// The lease clock, the number of keys, the members' debts of work, and the settings.
         TOTALS_ROWS = b"" =>
             backup: Rebuilt, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
     }

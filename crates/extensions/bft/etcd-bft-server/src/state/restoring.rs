@@ -46,7 +46,7 @@ impl BftDirectory {
             }
             // They refer to the earlier cluster's members.
             loader.clear_space_alarms()?;
-            // This mode has no feature levels, and each member keeps its own settings.
+            // This mode keeps its feature level and its settings outside the key space.
             for name in loader.keep_settings(0)? {
                 tracing::warn!(
                     name,

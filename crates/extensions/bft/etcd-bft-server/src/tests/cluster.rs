@@ -70,6 +70,11 @@ pub(super) fn config(name: &str) -> ServerConfig {
     }
 }
 
+/// A member of a cluster that begins below the feature level.
+pub(super) fn earlier(name: &str) -> ServerConfig {
+    ServerConfig { new_cluster_level: 7, ..config(name) }
+}
+
 fn bootstrap(name: &str) -> BftBootstrap {
     BftBootstrap::new(&config(name), &keys(name), [1; 32], None).unwrap()
 }
@@ -78,7 +83,7 @@ fn origin(name: &str) -> BftOrigin {
     origin_with(name, config)
 }
 
-fn origin_with(name: &str, config: fn(&str) -> ServerConfig) -> BftOrigin {
+pub(super) fn origin_with(name: &str, config: fn(&str) -> ServerConfig) -> BftOrigin {
     let bootstrap =
         |name: &str| BftBootstrap::new(&config(name), &keys(name), [1; 32], None).unwrap();
     let mut own = bootstrap(name);
@@ -113,7 +118,7 @@ impl Running {
         Self::run(node(name, disk, network), network)
     }
 
-    fn run(node: BftNode, network: &Network) -> Self {
+    pub(super) fn run(node: BftNode, network: &Network) -> Self {
         network.lock().insert(node.handle().identity().member_id, node.handle());
         Self(node.handle(), thread::spawn(move || node.run()))
     }
@@ -156,7 +161,7 @@ async fn blocks_and_checkpoints_wait_for_a_purge_of_several_rounds() {
     // Megabytes take seconds on a busy machine, and the timeout of requests grows with this one.
     let patient = |name: &str| ServerConfig {
         election_timeout: std::time::Duration::from_secs(10),
-        ..config(name)
+        ..earlier(name)
     };
     let start = |at: usize| {
         Running::run(node_with(NAMES[at], patient, &Arc::new(MemoryVfs::new()), &network), &network)
@@ -204,7 +209,7 @@ pub(super) fn new_quota(bytes: u64) -> SettingRequest {
     SettingRequest { name: QUOTA_SETTING.into(), replace }
 }
 
-async fn await_state(member: &BftHandle, holds: impl Fn() -> bool) {
+pub(super) async fn await_state(member: &BftHandle, holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {
             member.read_barrier().await.unwrap();
@@ -221,8 +226,8 @@ pub(super) async fn await_quota(member: &BftHandle, bytes: u64) {
 async fn own_settings_count_without_a_restart_and_after_one() {
     let network = Network::default();
     let disks = NAMES.map(|_| Arc::new(MemoryVfs::new()));
-    let start = |at: usize| Running::start(NAMES[at], &disks[at], &network);
-    let first = [0, 1, 2].map(start);
+    let node = |at: usize| node_with(NAMES[at], earlier, &disks[at], &network);
+    let first = [0, 1, 2].map(|at| Running::run(node(at), &network));
     let replace = Some(Setting { version: 0, value: "periodic 100000000".into() });
     let retention = SettingRequest { name: COMPACTION_SETTING.into(), replace };
     for (Running(member, _), gib) in first.iter().zip([9, 8, 7]) {
@@ -238,7 +243,7 @@ async fn own_settings_count_without_a_restart_and_after_one() {
     for member in first {
         member.stop(&network);
     }
-    let restarted = node("a", &disks[0], &network);
+    let restarted = node(0);
     assert_eq!(restarted.handle().0.own_settings(), stored);
 }
 
@@ -389,6 +394,7 @@ async fn initial_auth_is_on_before_any_member_serves_and_a_late_member_leaves_it
         member.ready().await.unwrap();
         assert!(member.reader().auth().is_enabled());
     }
+    first[0].0.raise_level(None, 8).await.unwrap_err();
     let disable = quorate_etcd_kv::auth::AuthChange::Enable(false).into();
     let disable = Command::By(Caller::certified("root"), Box::new(disable));
     first[0].0.order(Request::Command(disable.encode()), async { Ok(None) }).await.unwrap();

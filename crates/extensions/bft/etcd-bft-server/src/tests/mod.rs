@@ -2,6 +2,7 @@
 
 mod allowance;
 mod cluster;
+mod level;
 mod machine;
 mod recovery;
 mod signed_clients;
@@ -17,6 +18,7 @@ use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
 use crate::{
+    members::Listing,
     request::Request,
     state::{BlockOutput, Layers, Machine, StateDigest},
 };
@@ -24,6 +26,13 @@ use crate::{
 fn empty_machine() -> Machine {
     let layers = Layers::new(MemoryEngine::new().view().unwrap(), StateDigest::default());
     Machine::open(layers, Arc::default()).unwrap()
+}
+
+/// A machine at the feature level.
+fn finalized(mut machine: Machine) -> Machine {
+    let member = Listing::default().into_member(1, b"key");
+    machine.enter_epoch(&crate::members::finalized(&[member]));
+    machine
 }
 
 fn request(command: &Command) -> Request {

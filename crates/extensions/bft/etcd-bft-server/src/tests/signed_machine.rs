@@ -13,13 +13,19 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 use quorate_etcd_signed::wire::{
     Action, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations,
-    STREAM_SESSION_BYTES, Statement, Submission, View, WatchStart,
+    STREAM_SESSION_BYTES, SettingOperation, Statement, Submission, View, WatchStart,
 };
 use quorate_keys::signing::UserKeys;
 use quorate_random::SplitMix64;
 use quorate_vfs::MemoryVfs;
 
-use super::{apply, cluster::keys, empty_machine, put, request};
+use super::{
+    apply,
+    cluster::keys,
+    empty_machine, finalized,
+    level::{agreed, retention, vote},
+    put, request,
+};
 use crate::{
     fuzz::signed_messages,
     outcomes::{AWAITED_MAX, BlockState, ORIGIN_RESULTS_MAX, Outcomes},
@@ -116,6 +122,50 @@ fn signed_requests_change_nothing_before_the_adoption() {
     assert!(output.skipped.is_empty() && machine.keys == 1);
     let output = apply(&mut machine, HONEST, 0, &[put("l", "", 0), Request::Renew(vec![1])]);
     assert_eq!((output.skipped, machine.keys), ([((HONEST, "unsigned"), 2)].into(), 1));
+}
+
+#[test]
+fn signed_setting_is_replicated_only_at_the_feature_level_and_no_vote_undoes_it() {
+    let change = |signer: &str, session, deadline_ms, value| {
+        let signer = user(signer);
+        let list =
+            vec![SettingOperation { change: Some(retention(0, value)) }.encode_to_vec().into()];
+        let operations = Operations { list }.encode_to_vec().into();
+        let statement =
+            Statement { operations, ..statement(&signer, session, deadline_ms, vec![]) };
+        ordered(&statement.seal(&signer).unwrap())
+    };
+    let mut below = adopted();
+    apply(&mut below, HONEST, 0, &[change("admin", 2, 9, "revision 9")]);
+    assert_eq!(agreed(&below), None);
+
+    let machine = &mut finalized(adopted());
+    vote(machine, HONEST, 0, "revision 7");
+    vote(machine, 2, 0, "revision 7");
+    assert_eq!(agreed(machine), Some((1, "revision 7".into())), "it is from below the level");
+    apply(machine, HONEST, 0, &[change("admin", 2, 9, "revision 9")]);
+    apply(machine, LIAR, 0, &[change("admin", 3, 8, "revision 8"), change("ann", 4, 10, "")]);
+    vote(machine, HONEST, 2, "revision 1");
+    vote(machine, LIAR, 2, "revision 1");
+    assert_eq!(agreed(machine), Some((2, "revision 9".into())));
+}
+
+#[test]
+fn statement_of_an_earlier_cluster_with_the_same_genesis_stops_counting_at_the_feature_level() {
+    let runs = |machine: &mut Machine, genesis, session| {
+        let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+        apply(machine, LIAR, 0, &[signed_put(genesis, session, 0, put)]).skipped.is_empty()
+    };
+    assert!(runs(&mut finalized(adopted()), GENESIS, 2), "its genesis has a nonce");
+    let mut machine = adopted();
+    machine.require_nonce();
+    assert!(runs(&mut machine, GENESIS, 2));
+    let mut machine = finalized(machine);
+    assert!(!runs(&mut machine, GENESIS, 3));
+    let nonce = crate::state::cluster_hash(&**machine.reader().unwrap().view(), GENESIS).unwrap();
+    let mut reopened = finalized(trusting(Machine::open(machine.layers, Arc::default()).unwrap()));
+    reopened.require_nonce();
+    assert!(runs(&mut reopened, nonce, 4));
 }
 
 #[test]
@@ -320,7 +370,7 @@ fn restore_keeps_the_protections_and_carries_each_kind_of_row_as_declared() {
 fn a_setting_leaves_the_state_of_a_release_that_does_not_know_it() {
     let name = quorate_etcd_kv::QUOTA_SETTING.into();
     let change = Some(quorate_etcd_kv::SettingChange { name, version: 0, value: "7".into() });
-    let setting = quorate_etcd_signed::wire::SettingOperation { change }.encode_to_vec();
+    let setting = SettingOperation { change }.encode_to_vec();
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
     let put = action(Command::Put(put)).into_bytes();
     let admin = user("admin");

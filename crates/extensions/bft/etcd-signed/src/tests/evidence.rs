@@ -75,6 +75,29 @@ fn proof_of_the_first_version_verifies_and_a_damaged_one_does_not() {
 }
 
 #[test]
+fn revoked_key_neither_confirms_nor_testifies() {
+    use quorate_keys::signing::{RevokedKey, RootAlgorithm, RootKey, RootPublicKey};
+
+    let world = World::new();
+    let revoking = |id| {
+        let root = RootKey::from_seed(RootAlgorithm::Ed25519, &[0; 32]).unwrap();
+        let key = RevokedKey { cluster: "ours".into(), member: format!("m{id}"), serial: 1 };
+        let revocation = root.revoke(key).unwrap().to_pem();
+        let file = [root.public_key().to_pem(), revocation, world.keys(id).certificate.to_pem()];
+        RootPublicKey::from_pem(&file.concat()).unwrap()
+    };
+    // The members do not know of the revocation, so their view lists the key.
+    let signers = Signers::of(&world.view(&MEMBERS, 9), ENDPOINTS, &revoking(1)).unwrap();
+    assert_eq!([1, 2].map(|id| signers.key(id).is_some()), [false, true]);
+    assert_eq!(signers.needed, 2);
+    let valid = world.proof(&Statement::default());
+    let proof = LieProof { views: world.views(&MEMBERS, &[LIAR, 2, 3]), ..valid }.to_file();
+    verify_lie(&proof, &revoking(REMOVED)).unwrap();
+    assert!(verify_lie(&proof, &revoking(3)).unwrap_err().contains("is revoked"));
+    assert!(verify_lie(&proof, &revoking(1)).unwrap_err().contains("signature is wrong"));
+}
+
+#[test]
 fn proof_needs_every_signature_and_a_list_of_its_time() {
     let world = World::new();
     let valid = world.proof(&Statement::default());
@@ -184,7 +207,9 @@ impl Scene {
         } else {
             earlier.insert(0, Heard::of(0, &third, false));
         }
-        let signers = Arc::new(Signers::of(&self.world.view(&MEMBERS, 9), ENDPOINTS).unwrap());
+        let signers = Arc::new(
+            Signers::of(&self.world.view(&MEMBERS, 9), ENDPOINTS, &self.world.user.root).unwrap(),
+        );
         let replies = Replies { deciding: Heard::of(2, two, true), earlier, pending };
         self.reviewer.review(id, subject, signers, replies).await;
     }

@@ -1,5 +1,5 @@
-//! Membership changes with `--consensus bft`, which each member of a quorum must be asked to
-//! approve.
+//! Changes of the members or the feature level with `--consensus bft`, which each member of a
+//! quorum must be asked to approve.
 
 use prost::Message;
 use quorate_cli_common::output;
@@ -10,7 +10,7 @@ use crate::client::{
     session::{CallError, Session},
 };
 
-/// Makes a membership call. While the change awaits approvals, repeats the call at each endpoint.
+/// Makes a call. While its change awaits approvals, repeats the call at each endpoint.
 pub(super) async fn ask<T: Message + Default>(
     session: &Session,
     call: Call,

@@ -8,9 +8,11 @@ use quorate_etcd_proto::inspect::{
 use serde::Serialize;
 use serde_json::json;
 
+use super::approvals;
 use crate::{
-    client::session::Session,
+    client::{rpc::Call, session::Session},
     print::{Answer, Lines, Table},
+    verbs::settings::{BFT_FLAG, MEMBER_SETTINGS},
 };
 
 const HEAD: [&str; 5] = ["ID", "NAME", "BUILD", "SUPPORTS LEVEL", "CLUSTER LEVEL"];
@@ -29,11 +31,15 @@ pub(crate) enum UpgradeVerb {
 
 /// Runs a verb of `upgrade`.
 pub(crate) async fn run(session: &Session, verb: UpgradeVerb) -> Result<(), CliError> {
-    let client = session.connect().await?;
     let answer = match verb {
-        UpgradeVerb::Status => client.unary(&UpgradeStatusRequest {}).await?,
+        UpgradeVerb::Status => session.connect().await?.unary(&UpgradeStatusRequest {}).await?,
+        UpgradeVerb::Finalize { level } if session.signer.is_some() => {
+            (MEMBER_SETTINGS.require(BFT_FLAG)?.raise_level)(session, level).await?;
+            UpgradeResponse { feature_level: level, ..UpgradeResponse::default() }
+        }
         UpgradeVerb::Finalize { level } => {
-            client.unary(&UpgradeFinalizeRequest { feature_level: level }).await?
+            let request = UpgradeFinalizeRequest { feature_level: level };
+            approvals::ask(session, Call::of(&request)).await?
         }
     };
     session.show(&Builds(answer))

@@ -2,7 +2,7 @@
 //!
 //! A member's health report has the values in force in every mode. The key space stores the quota
 //! and automatic compaction ([`storage`]), and placement those of TiKV's API. With
-//! `--consensus bft` each member stores its own ([`MemberSettings`]).
+//! `--consensus bft` a change goes to each member ([`MemberSettings`]).
 
 mod safety;
 pub mod storage;
@@ -41,7 +41,7 @@ const ARCHIVE_RETENTION: &str = "The archive's retention changes with --archive-
     the members one at a time. A longer one counts at once, a shorter one when all have it; see \
     `quorate ctl archive status`.";
 
-const BFT_FLAG: &str = "--consensus bft";
+pub(crate) const BFT_FLAG: &str = "--consensus bft";
 
 pub(crate) static MEMBER_SETTINGS: Slot<MemberSettings> = Slot::new();
 
@@ -52,6 +52,8 @@ pub struct MemberSettings {
     pub warn_of_differences: fn(&Session) -> Work<'_>,
     /// Changes a setting on every member.
     pub change: ChangeSetting,
+    /// Raises the feature level by a signed request.
+    pub raise_level: fn(&Session, u32) -> Work<'_>,
 }
 
 /// Sets a flag's value, or resets it for `None`, with or without `--force`. Returns the report of
@@ -274,7 +276,8 @@ async fn show(
     });
     let member = report.members.iter().find(|it| it.id == report.member);
     let member = shown_text(member.map_or("", |it| &it.name).as_bytes());
-    let rows = settings.iter().map(|row| row.cells(&member, storage::is_of_bft(&report))).collect();
+    let is_own = storage::is_of_bft(&report) && !storage::are_replicated(&report);
+    let rows = settings.iter().map(|row| row.cells(&member, is_own)).collect();
     session.show(&PdListing { head: HEAD, rows, json: json!(SettingRows { settings }) })?;
     if report.health.checked.iter().any(|subject| subject == "the archive") {
         output::complain(format_args!("{ARCHIVE_RETENTION}"));

@@ -114,6 +114,12 @@ pub fn is_of_bft(report: &ProcessHealth) -> bool {
     StorageFlag::Quota.find(report).is_some_and(|it| it.origin == SettingOrigin::Members)
 }
 
+/// Whether a Byzantine-safe member has its settings from the replicated state.
+pub fn are_replicated(report: &ProcessHealth) -> bool {
+    let is_agreed = |it: &ClusterSetting| it.origin == SettingOrigin::Members;
+    report.settings.iter().any(|it| it.name == "feature-level" && is_agreed(it))
+}
+
 /// The quota that the member applies, in bytes.
 pub fn quota_in_force(report: &ProcessHealth) -> Option<u64> {
     quota_bytes(&StorageFlag::Quota.find(report)?.value).ok()

@@ -50,6 +50,15 @@ pub(super) const FLAGS: &[Flag] = &[
          revisions in revision mode. 0 disables it. `ctl settings` overrides it.",
     ),
     switch(
+        "protect-retention",
+        "'false'",
+        Modes::MEMBERS,
+        Protects::Nothing,
+        |draft, value| values::boolean(value).map(|is_on| draft.protects_retention = is_on),
+        "Stop a client's compaction at the history that --auto-compaction-retention keeps.",
+    )
+    .own(),
+    switch(
         "auto-defrag",
         "'true'",
         Modes::RAFT_MEMBERS,

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft::protocol::liars_tolerated;
+use quorate_engine::View;
 use quorate_etcd_api::backend::{MembersChange, ServerError};
 use quorate_etcd_kv::{
     Command, SettingChange,
@@ -18,18 +19,19 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_etcd_signed::wire::{
-    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operation, Operations,
-    REPLY_BYTES_MAX, RequestId, SettingOperation, Statement,
+    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, LEVEL_SETTING, Operation,
+    Operations, REPLY_BYTES_MAX, RequestId, SettingOperation, Statement,
 };
 use quorate_keys::signing::UserClaims;
 
 use super::{Answer, Machine, Outcome, Queued};
 use crate::{
+    members::FEATURE_LEVEL,
     mutant::SignedBug,
     request::{PUT_KEY_BYTES_MAX, Traits},
     settings,
     state::{
-        ADOPTED_ROOT, BLOCK_OPERATIONS_MAX,
+        ADOPTED_ROOT, BLOCK_OPERATIONS_MAX, TOTALS,
         signers::{Certificates, REVOKED_KEYS_MAX, session_of},
     },
 };
@@ -37,6 +39,7 @@ use crate::{
 /// The statements of one origin that may fail verification in a block; its later ones are deferred.
 /// An honest member orders only those that it has verified.
 pub(crate) const BLOCK_FORGERIES_MAX: usize = 4;
+const NONCE_KEY: &[u8] = b"nonce";
 
 /// The refusal of an unsigned change.
 pub(crate) fn unsigned() -> ServerError {
@@ -60,6 +63,17 @@ pub(crate) fn caller_of(claims: &UserClaims) -> Caller {
     Caller::certified(if claims.is_administrator { ROOT } else { &claims.user })
 }
 
+/// The value by which a statement names the cluster in the state of `view`: the hash of the
+/// `genesis`, or the nonce of a cluster whose genesis has none.
+pub(crate) fn cluster_hash(view: &dyn View, genesis: [u8; 32]) -> Result<[u8; 32]> {
+    Ok(stored_nonce(view)?.unwrap_or(genesis))
+}
+
+fn stored_nonce(view: &dyn View) -> Result<Option<[u8; 32]>> {
+    let row = view.get(TOTALS, NONCE_KEY)?;
+    row.map(|row| (*row).try_into().context("the cluster's nonce is malformed")).transpose()
+}
+
 /// The facts of the bootstrap that statements are checked against.
 #[derive(Debug)]
 pub(crate) struct Trust {
@@ -78,12 +92,20 @@ pub(super) struct Verification {
     bug: Option<SignedBug>,
     /// The state was restored from a cluster that required signatures.
     is_inherited: bool,
+    /// An earlier cluster may have had the same genesis.
+    lacks_nonce: bool,
+    /// A copy of its row: see [`cluster_hash`].
+    nonce: Option<[u8; 32]>,
 }
 
 impl Verification {
     pub(super) fn of(state: &quorate_etcd_kv::Reader) -> Result<Self> {
         let root = state.inherited_row(ADOPTED_ROOT.table, ADOPTED_ROOT.prefix)?;
-        Ok(Self { is_inherited: root.is_some(), ..Self::default() })
+        Ok(Self {
+            is_inherited: root.is_some(),
+            nonce: stored_nonce(&**state.view())?,
+            ..Self::default()
+        })
     }
 }
 
@@ -99,7 +121,10 @@ pub(crate) enum Step {
     ReadTxn(pb::TxnRequest),
     /// An administrator asks for it. Each member approves it when the client asks for its answer.
     ChangeMembers(MembersChange),
-    /// An administrator asks for it. Each member stores it beside the state, before it confirms.
+    /// An administrator asks for the feature level, which is approved in the same way.
+    Finalize,
+    /// An administrator asks for it below the feature level. Each member stores it beside the
+    /// state, before it confirms.
     Setting(SettingChange),
     /// Signatures are required. It is confirmed once the earlier approvals are withdrawn.
     Adopted,
@@ -134,6 +159,16 @@ impl Machine {
         self.verification.trust = Some(trust);
     }
 
+    /// Has statements name a nonce from the feature level on, since the genesis has none.
+    pub(crate) fn require_nonce(&mut self) {
+        self.verification.lacks_nonce = true;
+    }
+
+    /// That nonce, once the cluster has it.
+    pub(crate) fn nonce(&self) -> Option<[u8; 32]> {
+        self.verification.nonce
+    }
+
     pub(crate) fn requires_signatures(&self) -> bool {
         self.signers.adopted.is_some()
     }
@@ -149,6 +184,11 @@ impl Machine {
 
     pub(super) fn begin_signed(&mut self) {
         self.verification.forgeries.clear();
+        if self.is_finalized && self.verification.lacks_nonce && self.nonce().is_none() {
+            // The last epoch's checkpoint has the agreed time, so no other cluster has this hash.
+            let nonce = self.verification.nonce.insert(self.layers.hash());
+            self.own_writes.put(TOTALS, NONCE_KEY, nonce.as_slice());
+        }
         self.signers.expire(self.leases.clock_ms, &mut self.own_writes);
     }
 
@@ -229,7 +269,7 @@ impl Machine {
                 && let Some(Ok(SettingOperation { change: Some(change) })) =
                     list.get(step).cloned().map(SettingOperation::decode)
             {
-                Some(self.setting(change, &claims))
+                Some(self.setting(change, &claims, deadline_ms))
             } else {
                 self.operation(action, &claims, slot, origin, members)?
             };
@@ -263,7 +303,8 @@ impl Machine {
         let statement = Statement::decode(envelope.statement.clone()).map_err(|_| malformed)?;
         let session = session_of(&statement).ok_or(malformed)?;
         let trust = self.verification.trust.as_ref();
-        let is_ours = trust.is_some_and(|trust| *statement.genesis == trust.genesis);
+        let is_ours =
+            trust.is_some_and(|trust| *statement.genesis == self.nonce().unwrap_or(trust.genesis));
         let clock_ms = self.leases.clock_ms;
         let is_in_time = (clock_ms..=clock_ms + DEADLINE_MS_MAX).contains(&statement.deadline_ms);
         let is_adopted = self.requires_signatures();
@@ -356,20 +397,28 @@ impl Machine {
         }))
     }
 
-    /// Changes nothing here, so the state stays that of a member of 0.2.0, which refuses it.
-    fn setting(&self, change: SettingChange, claims: &UserClaims) -> Step {
-        if let Err(error) = settings::check(&change) {
+    /// Changes nothing here below the feature level, so the state stays that of earlier releases.
+    fn setting(&mut self, change: SettingChange, claims: &UserClaims, deadline_ms: u64) -> Step {
+        let is_level = change.name == LEVEL_SETTING;
+        if is_level && change.value != FEATURE_LEVEL.to_string() {
+            return refusal(format!("--consensus bft has only the feature level {FEATURE_LEVEL}"));
+        } else if !is_level && let Err(error) = settings::check(&change) {
             return Step::Done(Err(error));
         }
         let value = String::from_utf8_lossy(&change.value);
         let audited = format!("setting {} to {value:.64}", change.name);
-        if self.administers(claims, &audited) {
-            Step::Setting(change)
-        } else {
+        if !self.administers(claims, &audited) {
             refusal(
                 "a change of a setting needs an administrator's signature: `quorate pki issue \
                  --administrator` makes such a key",
             )
+        } else if is_level {
+            Step::Finalize
+        } else if self.is_finalized {
+            self.settings.set(&change, deadline_ms, &mut self.own_writes);
+            Step::Done(Ok(Outcome::Done))
+        } else {
+            Step::Setting(change)
         }
     }
 

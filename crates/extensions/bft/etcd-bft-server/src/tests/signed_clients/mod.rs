@@ -1,6 +1,7 @@
 //! The signing client against whole members on Unix sockets. The first one lies to it.
 
 mod full_disks;
+mod level;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -69,6 +70,10 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Self {
+        Self::start_with(config).await
+    }
+
+    async fn start_with(config: fn(&str) -> ServerConfig) -> Self {
         let home = tempfile::tempdir().unwrap();
         let network = Network::default();
         let mut members = Vec::new();
