@@ -63,6 +63,14 @@ pub enum Error {
     /// An increment of the archive would be larger than this many bytes.
     #[error("the changes since the last increment have more than {0} bytes")]
     TooManyChanges(usize),
+    /// A round of the archive must end below an open transaction.
+    #[error("an open transaction may commit at timestamp {earliest_commit}")]
+    Held {
+        /// The earliest timestamp at which it may commit.
+        earliest_commit: u64,
+        /// The cluster's `tikv-gc-life-time`, if the store has named it.
+        gc_life_time_ms: Option<u64>,
+    },
     /// An increment of the archive would hold a part of a restore.
     #[error("a restore or an import has begun or ended in the cluster")]
     Restoring,

@@ -131,6 +131,9 @@ pub struct ChangesResponse {
     /// Release 0.4.0 does not set it.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub locks_end: Option<Bytes>,
+    /// Beside `locks`: the cluster's `tikv-gc-life-time`. Release 0.5.0 does not set it.
+    #[prost(uint64, optional, tag = "7")]
+    pub gc_life_time_ms: Option<u64>,
 }
 
 /// Changes in one space.

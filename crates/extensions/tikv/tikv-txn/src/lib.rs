@@ -71,6 +71,7 @@ mod leader;
 pub mod memcomparable;
 mod methods;
 mod mvcc;
+mod patience;
 mod query;
 mod raw;
 mod replica;
@@ -92,8 +93,9 @@ pub use leader::{
     lock_wait::{LockWait, LockWaitQueue},
 };
 pub use methods::{KvMethod, KvRequest, KvResponse, final_error};
+pub use patience::{ArchiveHold, BACKUP_WAIT_MS_MAX, LOCK_HOLD_MS_MAX, Patience, round_end};
 pub use query::{Query, QueryReply, read, read_with};
-pub use resolution::{BACKUP_WAIT_MS_MAX, Blockers, Fate, Inquiry, InquiryStep, SnapshotReader};
+pub use resolution::{Blockers, Fate, Inquiry, InquiryStep, SnapshotReader};
 pub use tables::{
     KeySpan, PARTLY_VERSIONED, REPLICATED, TABLES, bootstrap_boundaries, boundary,
     keyspace_boundaries,

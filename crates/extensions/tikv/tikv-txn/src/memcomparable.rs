@@ -56,7 +56,7 @@ fn leading_groups(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// An encoded key at or shortly before `bytes`; empty if there is none.
-pub(crate) fn floor(bytes: &[u8]) -> Vec<u8> {
+pub fn floor(bytes: &[u8]) -> Vec<u8> {
     let mut key = leading_groups(bytes);
     loop {
         let encoded = encode(&key);

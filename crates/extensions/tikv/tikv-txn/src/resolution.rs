@@ -5,8 +5,8 @@
 //! - Only the locks of its first look at a range count ([`Blockers`]). A two-phase commit takes its
 //!   timestamp after its last prewrite, and the look has raised `max_ts` for the other commits. So
 //!   the transaction of a lock that appears later commits above the reader's timestamp.
-//! - An [`Inquiry`] of an overdue backup never ends with [`Fate::Pending`]. It pushes a two-phase
-//!   commit above its timestamp, and decides an async commit by its secondaries.
+//! - Once a backup's [`Patience`] has run out, no [`Inquiry`] ends with [`Fate::Pending`]. It pushes
+//!   a two-phase commit above its timestamp, and decides an async commit by its secondaries.
 //!
 //! A client that invents commit timestamps can write below any reader, with or without a lock. That
 //! changes only its own keys.
@@ -22,9 +22,7 @@ use quorate_tikv_proto::{
     },
 };
 
-/// The age of its timestamp from which a backup waits for no lock. After this time client-go gives
-/// up async commit, and it is too short to cost the archive a restorable moment.
-pub const BACKUP_WAIT_MS_MAX: u64 = 2000;
+use crate::patience::{Patience, Treatment};
 
 /// The `resource_group_tag` of a `CheckTxnStatus` that asks to push any live lock of a two-phase
 /// commit, in place of a rollback.
@@ -93,8 +91,8 @@ fn identity(lock: &LockInfo) -> (u64, Bytes, Bytes) {
 pub struct SnapshotReader {
     /// Its timestamp.
     pub timestamp: u64,
-    /// Whether it waits for [`BACKUP_WAIT_MS_MAX`] at most. Any other reader honours every TTL.
-    pub is_backup: bool,
+    /// Its attitude to open transactions.
+    pub patience: Patience,
 }
 
 /// The next step of an [`Inquiry`].
@@ -116,7 +114,9 @@ pub struct Inquiry<'l> {
     lock: &'l LockInfo,
     timestamp: u64,
     now: u64,
-    is_overdue: bool,
+    treatment: Treatment,
+    /// The transaction cannot commit below this timestamp.
+    earliest_commit: u64,
     /// The primary was neither decided nor pushed by an ordinary request.
     insists: bool,
     /// A prewrite of an async commit fell back to two phases, so the primary decides.
@@ -131,12 +131,12 @@ pub struct Inquiry<'l> {
 impl<'l> Inquiry<'l> {
     /// `now` is a fresh timestamp.
     pub fn new(reader: SnapshotReader, lock: &'l LockInfo, now: u64) -> Self {
-        let age_ms = now.saturating_sub(reader.timestamp) >> LOGICAL_BITS;
         Self {
             lock,
             timestamp: reader.timestamp,
             now,
-            is_overdue: reader.is_backup && age_ms >= BACKUP_WAIT_MS_MAX,
+            treatment: reader.patience.treatment(reader.timestamp, lock.lock_version, now),
+            earliest_commit: lock.lock_version.max(lock.min_commit_ts),
             insists: false,
             has_fallen_back: false,
             secondaries: Vec::new(),
@@ -149,16 +149,24 @@ impl<'l> Inquiry<'l> {
     pub fn primary_request(&self, context: Option<Context>) -> CheckTxnStatusRequest {
         let resource_group_tag = if self.insists { PUSH_TAG.into() } else { Bytes::new() };
         let lock = self.lock;
+        let caller_start_ts = match self.treatment {
+            Treatment::AsClient => self.timestamp,
+            Treatment::Observe | Treatment::Yield => 0,
+            // So the transaction is also out of the way of a round that began after this reader.
+            Treatment::Push | Treatment::Settle | Treatment::Overdue => self.now,
+        };
+        // No lock has expired at timestamp 0.
+        let current_ts = if self.honours_ttl() { self.now } else { 0 };
         CheckTxnStatusRequest {
             context: context.map(|context| Context { resource_group_tag, ..context }),
             primary_key: lock.primary_lock.clone(),
             lock_ts: lock.lock_version,
-            caller_start_ts: self.timestamp,
+            caller_start_ts,
             // A store that does not know the tag rolls back, since this is later than every TTL.
-            current_ts: if self.insists { u64::MAX } else { self.now },
+            current_ts: if self.insists { u64::MAX } else { current_ts },
             // Until the lock expires, the primary's prewrite may be on its way.
             rollback_if_not_exist: self.has_expired(lock.lock_ttl)
-                || (self.is_overdue && lock.use_async_commit),
+                || (self.settles() && lock.use_async_commit),
             force_sync_commit: self.has_fallen_back,
             verify_is_primary: true,
             ..CheckTxnStatusRequest::default()
@@ -178,13 +186,14 @@ impl<'l> Inquiry<'l> {
         if is_pushed || primary.min_commit_ts > self.timestamp {
             return InquiryStep::Found(Fate::CommitsLater);
         }
+        self.earliest_commit = self.earliest_commit.max(primary.min_commit_ts);
         if primary.use_async_commit && !self.has_fallen_back {
-            if self.is_overdue || self.has_expired(status.lock_ttl) {
+            if self.settles() || self.has_expired(status.lock_ttl) {
                 (self.secondaries, self.commit_ts) = (primary.secondaries, primary.min_commit_ts);
                 self.secondaries.sort_unstable();
                 return self.after_secondaries();
             }
-        } else if self.is_overdue && !self.insists {
+        } else if self.pushes() && !self.insists {
             // Only now, since a client that sets no `min_commit_ts` may not repeat its commit.
             self.insists = true;
             return InquiryStep::AskPrimary;
@@ -200,12 +209,18 @@ impl<'l> Inquiry<'l> {
         InquiryStep::Found(if is_missing && !self.lock.use_async_commit {
             // Its prewrites are not complete, so it has no commit timestamp yet.
             Fate::CommitsLater
-        } else if !is_missing && (self.is_overdue || self.has_expired(self.lock.lock_ttl)) {
+        } else if !is_missing && (self.pushes() || self.has_expired(self.lock.lock_ttl)) {
             // The named primary names another, so the lock belongs to no transaction.
             Fate::Decided(0)
         } else {
             Fate::Pending
         })
+    }
+
+    /// After [`Fate::Pending`]: the earliest timestamp at which the transaction may commit, if the
+    /// reader is a round that should end below that instead of waiting.
+    pub fn yields_at(&self) -> Option<u64> {
+        (self.treatment == Treatment::Yield).then_some(self.earliest_commit)
     }
 
     /// The secondaries that are still to be checked, in ascending order.
@@ -244,7 +259,20 @@ impl<'l> Inquiry<'l> {
         }
     }
 
+    fn pushes(&self) -> bool {
+        self.treatment == Treatment::Push || self.settles()
+    }
+
+    fn settles(&self) -> bool {
+        matches!(self.treatment, Treatment::Settle | Treatment::Overdue)
+    }
+
+    fn honours_ttl(&self) -> bool {
+        matches!(self.treatment, Treatment::AsClient | Treatment::Overdue)
+    }
+
     fn has_expired(&self, ttl_ms: u64) -> bool {
-        (self.lock.lock_version >> LOGICAL_BITS).saturating_add(ttl_ms) < self.now >> LOGICAL_BITS
+        let end_ms = (self.lock.lock_version >> LOGICAL_BITS).saturating_add(ttl_ms);
+        self.honours_ttl() && end_ms < self.now >> LOGICAL_BITS
     }
 }

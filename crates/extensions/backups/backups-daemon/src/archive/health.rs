@@ -98,7 +98,7 @@ impl ArchiveHealth {
     }
 
     pub(super) fn of_regions(runtime: &Runtime, interval: Duration) -> Self {
-        let slow = "the target is slow, a region is unavailable, or a transaction keeps its locks";
+        let slow = "the target is slow, or a region is unavailable";
         Self {
             names: ("archive-regions", "archive of regions"),
             slow,

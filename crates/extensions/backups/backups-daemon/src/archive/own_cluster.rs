@@ -29,8 +29,9 @@ impl OwnCluster {
 
     /// Connects over sockets, so a simulator cannot call it.
     pub(crate) async fn connect(&self) -> Result<ClusterClient, Error> {
-        ClusterClient::connect(Arc::new(self.dialer.clone()), &self.endpoints(), START_WAIT_MAX)
-            .await
+        let dialer = Arc::new(self.dialer.clone());
+        let client = ClusterClient::connect(dialer, &self.endpoints(), START_WAIT_MAX).await?;
+        Ok(client.in_background())
     }
 
     /// Connects for a backup, which would pass for whole while restored regions are missing.

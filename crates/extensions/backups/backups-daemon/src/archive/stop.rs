@@ -26,6 +26,9 @@ const LAST_ROUND_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A follower's wait if the leader's next regular round is too far away. It is for a leader that
 /// stops too.
 const JOINT_STOP_WAIT: Duration = Duration::from_secs(3);
+/// A follower pushes the open transactions after this time without a round that reaches its stop,
+/// since the leader ends its rounds below their locks.
+const PUSH_WAIT: Duration = Duration::from_secs(3);
 /// The wait ends after this time without a leader.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(2);
 /// The longest wait of the leader for the segment that confirms the time of its stop.
@@ -115,11 +118,26 @@ fn watch_target(shared: &Archiving, cluster: &OwnCluster) -> anyhow::Result<()> 
     let archive = RegionArchive::new(Arc::clone(&shared.target), &history, None);
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     executor.block_on(Box::pin(async {
-        let timestamp = cluster.connect().await?.pd().timestamp().await?;
-        while !archive.has_reached(timestamp)? && !shared.stop.is_over() {
-            shared.runtime.sleep(TICK).await;
+        let client = cluster.connect().await?;
+        let timestamp = client.pd().timestamp().await?;
+        let reached = async {
+            while !archive.has_reached(timestamp)? && !shared.stop.is_over() {
+                shared.runtime.sleep(TICK).await;
+            }
+            anyhow::Ok(())
+        };
+        let push = async {
+            shared.runtime.sleep(PUSH_WAIT).await;
+            if let Err(error) = Box::pin(client.push_transactions(timestamp)).await {
+                tracing::warn!(%error, "open transactions may keep the archive from this stop");
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            outcome = reached => outcome,
+            outcome = push => outcome,
         }
-        Ok(())
     }))
 }
 

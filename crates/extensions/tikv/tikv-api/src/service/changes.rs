@@ -75,7 +75,10 @@ impl TikvStore {
             ChangeReader { view, range, changed, from_ts, to_ts, context }.page(&scope)
         };
         match offload(&*self.config.scans, read).await {
-            Some(Ok(page)) => Ok(page),
+            Some(Ok(page)) if page.locks.is_empty() => Ok(page),
+            Some(Ok(page)) => {
+                Ok(ChangesResponse { gc_life_time_ms: self.agent.gc_life_time_ms(), ..page })
+            }
             Some(Err(error)) => {
                 tracing::debug!(region = %route.region, %error, "a read of changes failed");
                 refused(RegionError::Damaged.into())

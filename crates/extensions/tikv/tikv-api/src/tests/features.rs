@@ -17,7 +17,7 @@ use quorate_tikv_proto::{
 };
 use quorate_tikv_store::RegionOrder;
 use quorate_tikv_txn::{
-    Fate, Inquiry, InquiryStep, KvRequest, KvResponse, SnapshotReader, memcomparable,
+    Fate, Inquiry, InquiryStep, KvRequest, KvResponse, Patience, SnapshotReader, memcomparable,
 };
 
 use super::{
@@ -98,7 +98,10 @@ fn backup_pushes_a_plain_lock_from_level_7_and_rolls_it_back_below() {
                 ..Default::default()
             };
             client.execute(leader, prewrite.into()).await.unwrap();
-            let reader = SnapshotReader { timestamp: client.timestamp().await, is_backup: true };
+            let reader = SnapshotReader {
+                timestamp: client.timestamp().await,
+                patience: Patience::Attended,
+            };
             cluster.wait(2 * quorate_tikv_txn::BACKUP_WAIT_MS_MAX).await;
             let lock = LockInfo { primary_lock: key(name), lock_version, ..Default::default() };
             let mut inquiry = Inquiry::new(reader, &lock, client.timestamp().await);

@@ -13,6 +13,8 @@ use crate::error::Result;
 pub(super) const MOMENTS: &str = "moments/";
 const HAS_STATES: u64 = 1;
 const IS_STOP: u64 = 2;
+/// The flags have `held_ms` above this many bits, where earlier releases ignore it.
+const FLAG_BITS: u32 = 8;
 
 /// The member that archives both etcd's keys and the regions.
 pub trait ArchivingMember: Debug + Send + Sync {
@@ -48,13 +50,16 @@ pub(super) struct Checkpoint {
     pub(super) member: MemberReading,
     /// Whether it may hold anything but versions. If not, the raw keys have not changed.
     pub(super) has_states: bool,
+    /// The time by which a lock has kept `to` back. The raw keys have the writes of that time too.
+    pub(super) held_ms: u64,
 }
 
 impl Checkpoint {
     fn name(&self) -> String {
-        let Self { to, sealed, begun_ms, member, has_states } = *self;
+        let Self { to, sealed, begun_ms, member, has_states, held_ms } = *self;
         let MemberReading { index, revision, wall_ms, interval_ms, is_stopping } = member;
         let flags = u64::from(has_states) * HAS_STATES + u64::from(is_stopping) * IS_STOP;
+        let flags = flags + (held_ms << FLAG_BITS);
         format!("{to:020}-{sealed}-{index}-{revision}-{begun_ms}-{wall_ms}-{interval_ms}-{flags}")
     }
 
@@ -66,7 +71,9 @@ impl Checkpoint {
         let revision = revision.try_into().ok()?;
         let is_stopping = flags & IS_STOP != 0;
         let member = MemberReading { index, revision, wall_ms, interval_ms, is_stopping };
-        let checkpoint = Self { to, sealed, begun_ms, member, has_states: flags & HAS_STATES != 0 };
+        let has_states = flags & HAS_STATES != 0;
+        let held_ms = flags >> FLAG_BITS;
+        let checkpoint = Self { to, sealed, begun_ms, member, has_states, held_ms };
         (to <= sealed).then_some(checkpoint)
     }
 }

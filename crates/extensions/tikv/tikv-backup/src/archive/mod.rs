@@ -17,6 +17,7 @@ mod check;
 mod checkpoint;
 mod increment;
 mod locate;
+mod marks;
 mod overlay;
 mod replay;
 mod scan;

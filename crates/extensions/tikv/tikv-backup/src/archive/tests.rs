@@ -290,14 +290,21 @@ fn checkpoints_are_listed_as_written_and_expire_with_their_increments() {
     let fixture = Fixture::new();
     let member =
         MemberReading { index: 7, revision: 3, wall_ms: 9, interval_ms: 2, is_stopping: true };
-    let checkpoint =
-        |to| Checkpoint { to, sealed: to + 2, begun_ms: 8, member, has_states: to > 20 };
+    let checkpoint = |to| Checkpoint {
+        to,
+        sealed: to + 2,
+        begun_ms: 8,
+        member,
+        has_states: to > 20,
+        held_ms: to - 20,
+    };
     for to in [20, 30] {
         fixture.archive.record(&checkpoint(to)).unwrap();
         fixture.increment(to, &[]);
         fixture.base(to - 5, &Model::new());
     }
     assert_eq!(fixture.archive.checkpoints().unwrap(), [20, 30].map(checkpoint));
+    assert_eq!(Checkpoint::parse("30-32-7-3-8-9-2-2563"), Some(checkpoint(30)));
     fixture.archive.expire(0, 10).unwrap();
     assert_eq!(fixture.archive.checkpoints().unwrap(), [checkpoint(30)]);
 }

@@ -102,6 +102,8 @@ struct Round {
     /// It has every write up to this time, and none after `sealed_ms`.
     read_ms: u64,
     sealed_ms: u64,
+    /// Its raw keys are newer than `read_ms` by this time.
+    held_ms: u64,
     /// The fields below depend on the next round. The raw keys are unchanged up to this time.
     raw_ms: u64,
     /// If timestamps stand for times until the next round: the last one that this round serves.
@@ -222,8 +224,16 @@ impl RegionTimeline {
             }
             None => (round.to, round.sealed, round.read_ms),
         };
-        let restore_point =
+        let mut restore_point =
             self.catalog.restore_point(timestamp).ok_or(RegionMiss::NothingBefore)?;
+        // A restore skips the increments that end below its base, but a held one may have been read
+        // after that base, and then has newer raw keys.
+        while round.held_ms > 0
+            && round.to <= restore_point.base.timestamp
+            && let Some(earlier) = restore_point.others.restore_point(timestamp)
+        {
+            restore_point = earlier;
+        }
         let wall_ms = round.checkpoint.map_or(u64::MAX, |it| it.member.wall_ms);
         let stamped_ms = round.checkpoint.map_or(0, |it| physical_ms(it.sealed));
         Ok(RegionPlan {
@@ -253,8 +263,10 @@ fn rounds(base: Entry, chain: &[Entry], checkpoints: &[Checkpoint]) -> Vec<Round
     let later = chain.iter().skip(1).map(|next| next.timestamp).chain([u64::MAX]);
     // A writer seals each increment before it takes the next one's timestamp.
     let increments = chain.iter().zip(later).map(|(increment, next)| {
-        let found = checkpoints.binary_search_by_key(&increment.timestamp, |it| it.to).ok();
+        // Below a lock, a round that has failed may have had the same end. The last one counts.
+        let found = checkpoints.partition_point(|it| it.to <= increment.timestamp).checked_sub(1);
         let checkpoint = found.and_then(|at| checkpoints.get(at)).copied();
+        let checkpoint = checkpoint.filter(|it| it.to == increment.timestamp);
         Round::new(increment.timestamp, next, checkpoint, guessed_ms)
     });
     let mut rounds: Vec<_> = increments.collect();
@@ -294,6 +306,7 @@ impl Round {
             // A clock that is set back during the round must not make it look newer.
             read_ms: read_ms.min(sealed_ms),
             sealed_ms,
+            held_ms: checkpoint.map_or(0, |it| it.held_ms),
             raw_ms: read_ms.min(sealed_ms),
             exact_until: None,
             end: to,
@@ -311,9 +324,9 @@ impl Round {
             self.sealed_ms = physical_ms(self.sealed);
             let recorded = next.and_then(|next| Some((next, next.checkpoint?)));
             self.exact_until = Some(recorded.map_or(u64::MAX, |(next, _)| next.sealed.max(1) - 1));
-            if let Some((next, _)) = recorded.filter(|(_, it)| !it.has_states) {
-                self.raw_ms = next.read_ms;
-            }
+            let unchanged = recorded.filter(|(_, it)| !it.has_states);
+            let reader = unchanged.map_or(&*self, |(next, _)| next);
+            self.raw_ms = reader.read_ms.saturating_add(reader.held_ms);
             // A time stands for its last timestamp. A stop's round is the last word until its seal.
             let is_stop = last.checkpoint.is_some_and(|it| it.member.is_stopping);
             let end_ms = physical_ms(if is_stop { last.sealed } else { last.to });

@@ -4,8 +4,9 @@
 //! 2. Take the increment's timestamp.
 //! 3. Ask all stores [where keys may have changed](super::locate). Ask the leaders of those regions
 //!    for the changes since their store's cursor in the last increment.
-//! 4. Store its checkpoint, then the increment with the new cursors, and move the hold on the GC
-//!    safe point.
+//!    If a transaction stays open, repeat that with a timestamp below its lock.
+//! 4. Store its checkpoint, then the increment with [its cursors](super::marks), and move the hold
+//!    on the GC safe point.
 //!
 //! All that a store has listed before its mark was committed before step 3, which therefore has
 //! seen it, on whichever store. So the next round may read from the new cursor of any store that
@@ -23,7 +24,7 @@ use quorate_tikv_proto::{
     keyspacepb::KeyspaceMeta,
     kvrpcpb::Context,
 };
-use quorate_tikv_txn::{SnapshotReader, memcomparable};
+use quorate_tikv_txn::{ArchiveHold, Patience, SnapshotReader, memcomparable, round_end};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -33,6 +34,7 @@ use super::{
     checkpoint::{ArchivingMember, Checkpoint, MemberReading},
     increment::{Item, ItemWriter},
     locate::{Cursors, STORE_TIMEOUT, changed_scopes},
+    marks::HeldMarks,
 };
 use crate::{ClusterClient, DataSpace, Error, client::is_marker, error::Result, read::Resolver};
 
@@ -61,6 +63,18 @@ pub struct IncrementWriter {
     /// The base that was checked last, with its parts. Its manifest is too large to read each time.
     checked: Option<(Entry, Vec<Entry>)>,
     member: Option<Arc<dyn ArchivingMember>>,
+    hold: ArchiveHold,
+    marks: HeldMarks,
+}
+
+/// The observations with which a round begins.
+struct RoundStart {
+    /// Taken after the marks. The increment ends here, unless a lock is in its way.
+    timestamp: u64,
+    /// The member just before that.
+    member: Option<MemberReading>,
+    scopes: Vec<ChangeScope>,
+    patience: Patience,
 }
 
 /// The end of a chain.
@@ -109,6 +123,8 @@ impl IncrementWriter {
             bytes_max: INCREMENT_BYTES_MAX,
             checked: None,
             member: None,
+            hold: ArchiveHold::default(),
+            marks: HeldMarks::default(),
         })
     }
 
@@ -144,7 +160,7 @@ impl IncrementWriter {
         Ok(self.archive.entries(PARTS, first.timestamp)?.starts_with(parts))
     }
 
-    /// Archives the changes up to now, or begins a chain.
+    /// Archives the changes up to now or up to the oldest open lock, or begins a chain.
     ///
     /// # Errors
     /// The cluster or the target fails. The next round covers this one's changes.
@@ -166,21 +182,59 @@ impl IncrementWriter {
     /// The first increment of a chain covers no time, and only records the cursors.
     async fn append(&mut self, cluster: &ClusterClient, tip: Option<&Tip>) -> Result<RoundOutcome> {
         let cursors = mark(cluster, tip.map(|tip| &tip.cursors)).await?;
-        let (to, begun) = timestamp_after_marks(cluster, || self.reading()).await?;
+        let (timestamp, member) = timestamp_after_marks(cluster, || self.reading()).await?;
+        let mut start =
+            RoundStart { timestamp, member, scopes: Vec::new(), patience: Patience::Stopping };
+        self.marks.push(timestamp, cursors.clone());
+        let Some(tip) = tip else {
+            return Box::pin(self.write(cluster, None, &start, timestamp)).await;
+        };
+        // The first increment has read nothing, so a prewrite from before the journals began may
+        // still be in flight.
+        let older = if tip.to == tip.chain_start { &Cursors::default() } else { &tip.cursors };
+        start.scopes = changed_scopes(cluster, older, &cursors, tip.to..timestamp).await?;
+        if !member.is_some_and(|it| it.is_stopping) {
+            start.patience = self.hold.begin_round(tip.to, timestamp);
+        }
+        let mut end = Some(timestamp);
+        while let Some(to) = end {
+            match Box::pin(self.write(cluster, Some(tip), &start, to)).await {
+                Err(Error::Held { earliest_commit, gc_life_time_ms }) => {
+                    self.hold.set_gc_life_time(gc_life_time_ms);
+                    end = round_end(tip.to, earliest_commit.min(to));
+                }
+                outcome => return outcome,
+            }
+        }
+        Ok(RoundOutcome {
+            chain_start: tip.chain_start,
+            timestamp: tip.to,
+            size_bytes: 0,
+            gap: None,
+        })
+    }
+
+    /// Reads and stores the increment that ends at `to`.
+    async fn write(
+        &mut self,
+        cluster: &ClusterClient,
+        tip: Option<&Tip>,
+        start: &RoundStart,
+        to: u64,
+    ) -> Result<RoundOutcome> {
         let (chain_start, from) = tip.map_or((to, to), |tip| (tip.chain_start, tip.to));
         let entry = Entry { timestamp: to, other: from };
         let archive = self.archive.clone();
-        let mut bundle = BundleWriter::new(&archive, to);
+        // Two attempts may end below the same lock, and must not share the names of their parts.
+        let stamp = if to == start.timestamp { to } else { cluster.pd().timestamp().await? };
+        let mut bundle = BundleWriter::new(&archive, stamp);
         let mut out = bundle.encoder()?;
         let mut items = ItemWriter::begin(&mut out, entry)?;
         let mut keyspaces = Vec::new();
         let mut has_states = true;
         if let Some(tip) = tip {
-            // The first increment has read nothing, so a prewrite from before the journals began
-            // may still be in flight.
-            let older = if tip.to == chain_start { &Cursors::default() } else { &tip.cursors };
-            let scopes = changed_scopes(cluster, older, &cursors, tip.to..to).await?;
-            has_states = self.copy_changes(cluster, tip, to, scopes, &mut items).await?;
+            let reader = SnapshotReader { timestamp: to, patience: start.patience };
+            has_states = self.copy_changes(cluster, tip, reader, &start.scopes, &mut items).await?;
             keyspaces = all_keyspaces(cluster).await?;
         }
         for keyspace in keyspaces.iter().filter(|_| keyspaces != self.keyspaces) {
@@ -189,16 +243,14 @@ impl IncrementWriter {
         items.finish()?;
         out.finish()?;
         let sealed = cluster.pd().timestamp().await?;
+        let cursors = self.marks.take_until(to).or_else(|| Some(tip?.cursors.clone()));
+        let cursors = cursors.unwrap_or_default();
         let listed = cursors.values().copied().collect();
-        if let Some((begun, now)) = begun.zip(self.reading()) {
+        if let Some((begun, now)) = start.member.zip(self.reading()) {
             let member = MemberReading { is_stopping: begun.is_stopping, ..now };
-            archive.record(&Checkpoint {
-                to,
-                sealed,
-                begun_ms: begun.wall_ms,
-                member,
-                has_states,
-            })?;
+            let held_ms = physical_ms(start.timestamp) - physical_ms(to);
+            let begun_ms = begun.wall_ms.saturating_sub(held_ms);
+            archive.record(&Checkpoint { to, sealed, begun_ms, member, has_states, held_ms })?;
         }
         let manifest = Manifest { to, sealed, chain_start, cursors: listed, ..Manifest::default() };
         let size_bytes = bundle.commit(&entry.name(CHANGES), manifest)?;
@@ -216,11 +268,11 @@ impl IncrementWriter {
         &self,
         cluster: &ClusterClient,
         tip: &Tip,
-        to: u64,
-        scopes: Vec<ChangeScope>,
+        reader: SnapshotReader,
+        scopes: &[ChangeScope],
         items: &mut ItemWriter<'_>,
     ) -> Result<bool> {
-        let mut scopes: Vec<_> = scopes.into_iter().map(|scope| (scope, false)).collect();
+        let mut scopes: Vec<_> = scopes.iter().map(|scope| (scope.clone(), false)).collect();
         let mut bytes = 0;
         let mut has_states = false;
         // Scopes do not overlap, and the rest of a page is read after it. So the sections of one
@@ -230,7 +282,7 @@ impl IncrementWriter {
             while reads.len() < CONCURRENT_PAGES
                 && let Some((scope, is_settled)) = scopes.pop()
             {
-                reads.push(read_page(cluster, tip, to, scope, is_settled));
+                reads.push(read_page(cluster, tip, reader, scope, is_settled));
             }
             let Some((page, rest)) = reads.next().await.transpose()? else { return Ok(has_states) };
             if page.sections.iter().any(has_marker) {
@@ -261,11 +313,10 @@ fn has_marker(section: &ChangeSection) -> bool {
 async fn read_page(
     cluster: &ClusterClient,
     tip: &Tip,
-    timestamp: u64,
+    reader: SnapshotReader,
     mut scope: ChangeScope,
     is_settled: bool,
 ) -> Result<(ChangesResponse, Vec<(ChangeScope, bool)>)> {
-    let reader = SnapshotReader { timestamp, is_backup: true };
     let mut resolver = Resolver::new(cluster.router(DataSpace::Txn), reader);
     let mut rest = vec![];
     resolver.is_settled = is_settled;
@@ -277,7 +328,7 @@ async fn read_page(
                 scope: Some(scope.clone()),
                 cursor: tip.cursors.get(&store_id).copied(),
                 from_ts: tip.to,
-                to_ts: timestamp,
+                to_ts: reader.timestamp,
             }
         };
         // This router takes keys as they are, and a scope has region keys.
@@ -299,6 +350,9 @@ async fn read_page(
             scope.end = end;
         }
         Box::pin(resolver.resolve(page.locks)).await?;
+        if let Some(earliest_commit) = resolver.yields_at {
+            return Err(Error::Held { earliest_commit, gc_life_time_ms: page.gc_life_time_ms });
+        }
     }
 }
 

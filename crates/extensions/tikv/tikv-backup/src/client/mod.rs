@@ -15,6 +15,7 @@ use bytes::Bytes;
 use quorate_tikv_client::{
     ApiVersion, Backoff, Dialer, Keyspace, Mode, Pd, Policy, RegionCache, Router,
 };
+use quorate_tikv_txn::Patience;
 
 pub use self::{marker::UnfinishedRestore, pace::TransferPace};
 pub(crate) use self::{marker::is_marker, pd::ClusterClock};
@@ -45,6 +46,7 @@ pub struct ClusterClient {
     /// The timestamp at which this client holds the safe point.
     held: Cell<Option<u64>>,
     pub(crate) pace: TransferPace,
+    pub(crate) backup_patience: Patience,
 }
 
 impl ClusterClient {
@@ -75,6 +77,7 @@ impl ClusterClient {
             raw_v1,
             held: Cell::new(None),
             pace: TransferPace::default(),
+            backup_patience: Patience::Attended,
         })
     }
 
@@ -82,6 +85,13 @@ impl ClusterClient {
     #[must_use]
     pub fn with_pace(self, pace: TransferPace) -> Self {
         Self { pace, ..self }
+    }
+
+    /// Makes its backups wait for open transactions instead of pushing them, since no operator is
+    /// waiting for the backups.
+    #[must_use]
+    pub fn in_background(self) -> Self {
+        Self { backup_patience: Patience::Background, ..self }
     }
 
     /// The cluster's PD.

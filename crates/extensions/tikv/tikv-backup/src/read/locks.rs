@@ -21,6 +21,8 @@ pub(crate) struct Resolver<'c> {
     blockers: Blockers,
     /// Whether no lock in the page's range counts any more.
     pub(crate) is_settled: bool,
+    /// The round should end below this timestamp, at which an open transaction may commit.
+    pub(crate) yields_at: Option<u64>,
     /// The transactions that were met, for a store that passes only the locks that are named.
     met: Vec<u64>,
     backoff: Backoff,
@@ -30,7 +32,15 @@ impl<'c> Resolver<'c> {
     pub(crate) fn new(router: &'c Router, reader: SnapshotReader) -> Self {
         let blockers = Blockers::default();
         let backoff = POLICY.backoff();
-        Self { router, reader, blockers, is_settled: false, met: Vec::new(), backoff }
+        Self {
+            router,
+            reader,
+            blockers,
+            is_settled: false,
+            yields_at: None,
+            met: Vec::new(),
+            backoff,
+        }
     }
 
     /// The context of the next attempt.
@@ -61,7 +71,8 @@ impl<'c> Resolver<'c> {
             .buffer_unordered(CONCURRENT_TRANSACTIONS);
         let mut pending = None;
         while let Some((fate, locks)) = fates.next().await {
-            let fate = fate?;
+            let (fate, yields_at) = fate?;
+            self.yields_at = self.yields_at.into_iter().chain(yields_at).min();
             for lock in locks {
                 self.blockers.note(&lock, fate);
                 self.met.push(lock.lock_version);
@@ -73,7 +84,10 @@ impl<'c> Resolver<'c> {
         self.met.sort_unstable();
         self.met.dedup();
         self.is_settled = self.blockers.are_gone();
-        if self.is_settled { Ok(()) } else { self.pause(&pending.unwrap_or(first)).await }
+        if self.is_settled || self.yields_at.is_some() {
+            return Ok(());
+        }
+        self.pause(&pending.unwrap_or(first)).await
     }
 
     /// Waits because of `lock`, unless the page has been blocked for too long.
@@ -85,16 +99,22 @@ impl<'c> Resolver<'c> {
     }
 }
 
-/// Finds the fate of one transaction, and commits or rolls back its `locks` accordingly.
+/// Finds the fate of one transaction, and commits or rolls back its `locks` accordingly. Also
+/// returns [`Inquiry::yields_at`] for one that is open.
 async fn resolve_transaction(
     router: &Router,
     reader: SnapshotReader,
     locks: &[LockInfo],
     now: u64,
-) -> Result<Fate> {
-    let Some(lock) = locks.first() else { return Ok(Fate::Pending) };
-    let fate = find_fate(router, lock, Inquiry::new(reader, lock, now)).await?;
-    let Fate::Decided(commit_version) = fate else { return Ok(fate) };
+) -> Result<(Fate, Option<u64>)> {
+    let Some(lock) = locks.first() else { return Ok((Fate::Pending, None)) };
+    let mut inquiry = Inquiry::new(reader, lock, now);
+    let fate = find_fate(router, lock, &mut inquiry).await?;
+    let commit_version = match fate {
+        Fate::Decided(commit_version) => commit_version,
+        Fate::CommitsLater => return Ok((fate, None)),
+        Fate::Pending => return Ok((fate, inquiry.yields_at())),
+    };
     let resolved = locks.iter().filter(|lock| fate.resolution(lock).is_some());
     let keys: Vec<_> = resolved.map(|lock| lock.key.clone()).collect();
     let mut rest = &keys[..];
@@ -115,10 +135,10 @@ async fn resolve_transaction(
         }
         rest = split(rest, &region, REQUEST_KEYS_MAX).1;
     }
-    Ok(fate)
+    Ok((fate, None))
 }
 
-async fn find_fate(router: &Router, lock: &LockInfo, mut inquiry: Inquiry<'_>) -> Result<Fate> {
+async fn find_fate(router: &Router, lock: &LockInfo, inquiry: &mut Inquiry<'_>) -> Result<Fate> {
     let mut step = InquiryStep::AskPrimary;
     let mut keys_max = REQUEST_KEYS_MAX;
     loop {

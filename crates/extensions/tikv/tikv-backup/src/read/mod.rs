@@ -5,6 +5,7 @@
 
 mod ahead;
 mod locks;
+mod push;
 mod scan;
 mod space;
 
@@ -16,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use quorate_tikv_client::Error as ClientError;
 use quorate_tikv_proto::pdpb;
-use quorate_tikv_txn::{KEY_BYTES_MAX, SnapshotReader, memcomparable};
+use quorate_tikv_txn::{KEY_BYTES_MAX, Patience, SnapshotReader, memcomparable};
 
 pub use self::space::read_snapshot;
 use self::{ahead::ReadAhead, space::SpaceReader};
@@ -71,8 +72,8 @@ pub(crate) struct ClusterReader<'c> {
     timestamp: u64,
     clock: ClusterClock,
     is_quorate: bool,
-    /// Whether it waits for no lock's TTL. An import leaves its source's transactions alone.
-    is_backup: bool,
+    /// An import treats its source's transactions as any client does.
+    patience: Patience,
     has_ttls: bool,
     has_keyspaces: bool,
     /// The scopes that are still to be read.
@@ -93,7 +94,7 @@ impl<'c> ClusterReader<'c> {
         }
         let scopes = DataSpace::ALL.map(Scope::from).into();
         let reader = Self::begin(client, scopes, TikvApiVersion::V2, true).await?;
-        Ok(Self { is_backup: true, ..reader })
+        Ok(Self { patience: client.backup_patience, ..reader })
     }
 
     /// As [`Self::everything`], but accepts an unfinished restore, whose mark is among the pairs.
@@ -136,7 +137,7 @@ impl<'c> ClusterReader<'c> {
             timestamp,
             clock: ClusterClock::at(timestamp),
             is_quorate,
-            is_backup: false,
+            patience: Patience::Client,
             has_ttls: is_quorate || version != TikvApiVersion::V1,
             has_keyspaces: version == TikvApiVersion::V2,
             scopes,
@@ -251,8 +252,8 @@ impl<'c> ClusterReader<'c> {
 
     fn next_scope(&mut self) -> Stage<'c> {
         self.scopes.pop_front().map_or(Stage::Keyspaces(0), |scope| {
-            let Self { client, timestamp, is_backup, clock, has_ttls, .. } = *self;
-            let reader = SnapshotReader { timestamp, is_backup };
+            let Self { client, timestamp, patience, clock, has_ttls, .. } = *self;
+            let reader = SnapshotReader { timestamp, patience };
             let source = SpaceReader { client, scope, reader, clock, has_ttls };
             Stage::Pairs(ReadAhead::new(source, scope.range(), client.pace.concurrency))
         })

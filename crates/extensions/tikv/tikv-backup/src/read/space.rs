@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use quorate_tikv_client::check_raw_error;
 use quorate_tikv_proto::kvrpcpb as pb;
-use quorate_tikv_txn::SnapshotReader;
+use quorate_tikv_txn::{Patience, SnapshotReader};
 
 use super::{Scanner, ahead::PageSource};
 use crate::{
@@ -93,7 +93,7 @@ pub async fn read_snapshot(
     let scope = Scope { space: DataSpace::Txn, is_v2 };
     let keyspace = client.router_of(scope).keyspace();
     let end = if range.end.is_empty() { keyspace.end() } else { keyspace.key(range.end) };
-    let reader = SnapshotReader { timestamp, is_backup: false };
+    let reader = SnapshotReader { timestamp, patience: Patience::Client };
     let mut scanner = Scanner::new(client, scope, keyspace.key(range.start)..end, reader);
     let prefix_bytes = keyspace.key(Bytes::new()).len();
     let mut found = Vec::new();

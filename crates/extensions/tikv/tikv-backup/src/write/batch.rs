@@ -116,7 +116,10 @@ impl Writer<'_> {
     ) -> Result<()> {
         let timestamp =
             if space == DataSpace::Txn { self.client.pd().timestamp().await? } else { 0 };
-        let reader = quorate_tikv_txn::SnapshotReader { timestamp, is_backup: false };
+        let reader = quorate_tikv_txn::SnapshotReader {
+            timestamp,
+            patience: quorate_tikv_txn::Patience::Client,
+        };
         let mut scanner = Scanner::new(self.client, space.into(), range, reader);
         scanner.limit = expected.len() + 1;
         let mut rest = expected;

@@ -44,6 +44,11 @@ impl PdAgent {
         is_seeded.then(|| SavedSettings::new(&state.settings.values, state.catalog.rules.clone()))
     }
 
+    /// `tikv-gc-life-time`, if this store can know it.
+    pub fn gc_life_time_ms(&self) -> Option<u64> {
+        self.core.gc_life_time(&self.core.state.lock())?.as_millis().try_into().ok()
+    }
+
     /// Brings them up to date, by a linearizable read.
     ///
     /// # Errors

@@ -166,6 +166,10 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     };
     wait_until("the regions have a full copy", || regions("bases").is_some());
     wait_until("the keys have one", || archived_until(home, "stretches").is_some());
+    // The lock of a client that was stopped amid its commit does not hold the last round.
+    let client = source.client();
+    assert!(client.prewrite(&client.begin("left", u64::MAX), "left", "0"));
+    client.put("after", "3");
     source.ctl_at_last("put last 1");
     source.ctl_at_last("raw put last 2");
     assert!(source.members.remove(0).end(Signal::TERM).success());
@@ -179,6 +183,7 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     wait_until("the regions are loaded", || !pending.exists());
     assert_eq!(target.ctl_at_last("get last"), "last\n1\n");
     assert_eq!(target.client().raw_get(DataSpace::RawV1, "last").unwrap().0, "2");
+    assert_eq!(snapshot(&target.client(), None), [("after".into(), "3".into())]);
 
     refuses_the_history_of_a_cluster_that_loaded_no_regions(home);
 
@@ -375,7 +380,7 @@ fn increments_hold_every_space_left_locks_and_deleted_ranges_but_no_unchanged_ke
 }
 
 #[test]
-fn no_lock_stops_a_round_and_a_long_transaction_survives_it() {
+fn no_lock_holds_the_archive_for_over_a_minute_and_a_long_transaction_survives_it() {
     let source = Cluster::start(1, "");
     let client = source.client();
     let mut manual = ManualArchive::new(&source);
@@ -404,7 +409,10 @@ fn no_lock_stops_a_round_and_a_long_transaction_survives_it() {
     }
     client.finish("p", done.start_version, client.now()).unwrap();
 
+    assert!(manual.round().timestamp < long.start_version);
+    client.skip_seconds(60);
     let timestamp = manual.round().timestamp;
+    assert!(timestamp > done.start_version);
     client.finish("long", long.start_version, timestamp).unwrap_err();
     client.finish("long", long.start_version, client.now()).unwrap();
     manual.round();
@@ -412,6 +420,59 @@ fn no_lock_stops_a_round_and_a_long_transaction_survives_it() {
     let keys = |client| snapshot(client, None).into_iter().map(|(key, _)| key).collect::<Vec<_>>();
     assert_eq!(keys(&restored), ["p", "s"]);
     assert_eq!(keys(&client), ["long", "p", "s"]);
+}
+
+#[test]
+fn rounds_end_below_a_slow_transaction_and_lose_nothing_that_is_written_meanwhile() {
+    let source = Cluster::start(1, "");
+    let client = source.client();
+    source.ctl_at_last("region split m");
+    let mut manual = ManualArchive::new(&source);
+    manual.base();
+    manual.round();
+    let slow = client.begin("primary", 1);
+    assert!(client.prewrite(&slow, "primary", "1") && client.prewrite(&slow, "a", "1"));
+    let commit_version = client.now();
+    client.put("meanwhile", "2");
+    let first = manual.round().timestamp;
+    client.raw_put(DataSpace::RawV1, "raw", "3", 0);
+    let second = manual.round().timestamp;
+    assert!(first < second && second < slow.start_version);
+    let sealed = client.now();
+
+    // A client that cannot take a new timestamp commits, and another leader goes on.
+    client.finish("primary", slow.start_version, commit_version).unwrap();
+    manual.writer = IncrementWriter::resume(manual.archive.clone()).unwrap();
+    assert!(manual.round().timestamp > sealed);
+    let (_target, restored) = manual.restored(sealed);
+    let keys: Vec<_> = snapshot(&restored, None).into_iter().map(|(key, _)| key).collect();
+    assert_eq!(keys, ["a", "meanwhile", "primary"]);
+    assert_eq!(restored.raw_get(DataSpace::RawV1, "raw").unwrap().0, "3");
+}
+
+#[test]
+fn short_gc_life_time_or_a_stop_ends_the_hold_of_a_lock() {
+    let source = Cluster::start(1, "--tikv-gc-life-time=30s");
+    let client = source.client();
+    let mut manual = ManualArchive::new(&source);
+    manual.round();
+    let lock = |key| {
+        let txn = client.begin(key, u64::MAX);
+        assert!(client.prewrite(&txn, key, "1"));
+        txn.start_version
+    };
+    let start_version = lock("a");
+    assert!(manual.round().timestamp < start_version);
+    client.skip_seconds(30);
+    assert!(manual.round().timestamp > start_version);
+    client.finish("a", start_version, client.now()).unwrap();
+
+    let start_version = lock("b");
+    let stopped = client.now();
+    client.skip_seconds(3);
+    client.runtime.block_on(client.inner.push_transactions(stopped)).unwrap();
+    assert!(manual.round().timestamp > stopped);
+    client.finish("b", start_version, client.now()).unwrap();
 }
 
 #[test]

@@ -107,6 +107,13 @@ impl Client {
         self.runtime.block_on(self.inner.pd().timestamp()).unwrap()
     }
 
+    /// Lets the cluster's time jump ahead, so that all locks are so much older.
+    pub(super) fn skip_seconds(&self, seconds: u64) {
+        let tso = (self.now() + ((seconds * 1000) << 18)).to_string();
+        let body = serde_json::json!({ "tso": tso, "force-use-larger": true });
+        self.post("/pd/api/v1/admin/reset-ts", &body);
+    }
+
     pub(super) fn pd<A: Message + Default>(&self, path: &'static str, request: &impl Message) -> A {
         self.runtime.block_on(self.inner.pd().call(path, request)).unwrap()
     }

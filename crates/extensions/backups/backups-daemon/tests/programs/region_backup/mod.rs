@@ -162,6 +162,7 @@ fn locks_are_resolved_by_the_fate_of_their_transactions() {
     let mut alive = begin("alive", 1000 * HOUR);
     alive.min_commit_ts = alive.start_version + 1;
     lock(&alive, &keys("alive"));
+    client.skip_seconds(60);
 
     let file = source.path("backup");
     source.ctl(&format!("region backup save {}", text(&file))).unwrap();

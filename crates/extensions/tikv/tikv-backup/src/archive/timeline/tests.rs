@@ -60,13 +60,23 @@ impl Source {
         let member = MemberReading { index, revision: 1, wall_ms, interval_ms, is_stopping };
         let sealed = self.now_ms << LOGICAL_BITS;
         self.increments.push(Entry { timestamp: to, other });
-        self.checkpoints.push(Checkpoint { to, sealed, begun_ms, member, has_states });
+        self.checkpoints.push(Checkpoint { to, sealed, begun_ms, member, has_states, held_ms: 0 });
     }
 
     fn rounds(&mut self, count: usize) {
         for _ in 0..count {
             self.round(INTERVAL_MS, true, false);
         }
+    }
+
+    /// A round that ends `held_ms` before it began.
+    fn held_round(&mut self, held_ms: u64) {
+        self.rounds(1);
+        let checkpoint = self.checkpoints.last_mut().unwrap();
+        checkpoint.to -= held_ms << LOGICAL_BITS;
+        checkpoint.begun_ms -= held_ms;
+        checkpoint.held_ms = held_ms;
+        self.increments.last_mut().unwrap().timestamp = checkpoint.to;
     }
 
     fn timeline(&self) -> RegionTimeline {
@@ -104,6 +114,41 @@ fn raw_keys_from_before_an_outage_are_older_unless_none_was_written() {
         let end_ms = if has_states { read_ms + AGE_MS_MAX } else { source.now_ms - 21 };
         assert_eq!(source.timeline().times(), [START_MS + 5..=end_ms]);
     }
+}
+
+#[test]
+fn rounds_that_a_lock_holds_back_keep_every_time_on_offer_with_fresh_raw_keys() {
+    let mut source = Source::new();
+    let locked_ms = source.now_ms;
+    for round in 1..=25 {
+        source.held_round(round * INTERVAL_MS);
+    }
+    assert!(source.plan(Latest, source.now_ms).is_older(), "the transactional keys are behind");
+    let held_until_ms = source.now_ms;
+    source.rounds(1);
+    assert_eq!(source.timeline().times(), [START_MS + 5..=source.now_ms - 21]);
+    let plan = source.plan(Time, held_until_ms);
+    assert_eq!((plan.transactions_ms(), plan.raw_ms()), (held_until_ms, held_until_ms - 20));
+
+    // A base from amid the hold has older raw keys than the rounds that end below it.
+    let base = |ms| Entry { timestamp: ms << LOGICAL_BITS, other: timestamp_of(ms + 5) };
+    let bases = vec![base(START_MS), base(locked_ms + 5000)];
+    let catalog = RegionCatalog::of(bases, source.increments.clone());
+    let goal = RegionGoal { kind: Time, index: source.index(), time_ms: held_until_ms };
+    let plan = RegionTimeline::new(catalog, &source.checkpoints).plan(goal).unwrap();
+    assert_eq!(plan.restore_point.base, base(START_MS));
+}
+
+#[test]
+fn checkpoint_of_a_failed_round_with_the_same_end_does_not_count() {
+    let mut source = Source::new();
+    let read_ms = source.now_ms - 20;
+    source.held_round(1000);
+    source.increments.pop();
+    let failed_ms = source.now_ms;
+    source.held_round(1020 + INTERVAL_MS);
+    source.rounds(1);
+    assert_eq!(source.plan(Time, failed_ms + 1).raw_ms(), read_ms);
 }
 
 #[test]

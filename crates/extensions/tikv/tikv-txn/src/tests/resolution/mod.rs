@@ -8,6 +8,8 @@ use quorate_tikv_proto::LOGICAL_BITS;
 
 use super::*;
 
+mod rounds;
+
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 /// One look finds the locks, one sees that the committed ones are gone, and one reads.
 const OVERDUE_LOOKS_MAX: usize = 3;
@@ -178,6 +180,16 @@ impl World {
     }
 
     fn fate(&mut self, reader: SnapshotReader, lock: &LockInfo, steps_max: usize) -> Fate {
+        self.inquire(reader, lock, steps_max).0
+    }
+
+    /// Also returns [`Inquiry::yields_at`].
+    fn inquire(
+        &mut self,
+        reader: SnapshotReader,
+        lock: &LockInfo,
+        steps_max: usize,
+    ) -> (Fate, Option<u64>) {
         let mut inquiry = Inquiry::new(reader, lock, self.timestamp());
         let mut step = InquiryStep::AskPrimary;
         // The primary is asked three times at most, and each of three secondaries once.
@@ -199,7 +211,7 @@ impl World {
                     let found = self.region.call(secondaries(&[&key], lock.lock_version));
                     inquiry.on_secondaries(1, found)
                 }
-                InquiryStep::Found(fate) => return fate,
+                InquiryStep::Found(fate) => return (fate, inquiry.yields_at()),
                 InquiryStep::Refused(error) => panic!("{error:?}"),
             };
         }
@@ -216,7 +228,9 @@ impl World {
             let request = ScanRequest { context, ..scan("", "", reader.timestamp, 100) };
             let pairs = self.region.call(request).pairs;
             let locks: Vec<_> = pairs.iter().filter_map(|it| it.error.clone()?.locked).collect();
-            let is_overdue = (self.now - reader.timestamp) >> LOGICAL_BITS >= BACKUP_WAIT_MS_MAX;
+            let is_stop = reader.patience == Patience::Stopping;
+            let wait_ms = if is_stop { BACKUP_WAIT_MS_MAX } else { LOCK_HOLD_MS_MAX };
+            let is_overdue = (self.now - reader.timestamp) >> LOGICAL_BITS >= wait_ms;
             overdue_looks += usize::from(is_overdue);
             assert!(overdue_looks <= OVERDUE_LOOKS_MAX, "it still meets {locks:?}");
             if locks.is_empty() {
@@ -225,18 +239,39 @@ impl World {
             for locks in blockers.meet(locks) {
                 let fate = self.fate(reader, &locks[0], steps_max);
                 assert!(!is_overdue || fate != Fate::Pending, "it waits for {locks:?}");
-                for lock in locks {
-                    if let Some(commit_ts) = fate.resolution(&lock) {
-                        let request = resolve(lock.lock_version, commit_ts);
-                        let keys = vec![lock.key.clone()];
-                        self.region.call(ResolveLockRequest { keys, ..request });
-                    }
-                    blockers.note(&lock, fate);
-                }
+                self.resolve(locks, fate, &mut blockers);
             }
-            self.now += (BACKUP_WAIT_MS_MAX / 2) << LOGICAL_BITS;
+            self.now += (wait_ms / 2) << LOGICAL_BITS;
             self.run(steps_max);
         }
+    }
+
+    fn resolve(&mut self, locks: Vec<LockInfo>, fate: Fate, blockers: &mut Blockers) {
+        for lock in locks {
+            if let Some(commit_ts) = fate.resolution(&lock) {
+                let request = resolve(lock.lock_version, commit_ts);
+                let keys = vec![lock.key.clone()];
+                self.region.call(ResolveLockRequest { keys, ..request });
+            }
+            blockers.note(&lock, fate);
+        }
+    }
+
+    /// Compares what was read at `timestamp` with the final history. Returns the number of values.
+    fn check_snapshot(&mut self, seed: u64, timestamp: u64, read: &str) -> usize {
+        let history = self.final_snapshot(timestamp);
+        let check = |key: &&str| {
+            let found = read.split(' ').find_map(|pair| pair.strip_prefix(key)?[1..].parse().ok());
+            let wanted = history.get(key.as_bytes()).copied();
+            // A lock that is added to a committed transaction writes below any earlier reader.
+            let is_forged = wanted.is_some_and(|start_ts| self.is_malformed(key, start_ts));
+            assert!(
+                found == wanted || is_forged,
+                "seed {seed}: {key} is {found:?}, not {wanted:?}"
+            );
+            found.is_some()
+        };
+        KEYS.into_iter().filter(check).count()
     }
 
     /// The snapshot at `timestamp` once no client goes on, as each key's start timestamp. A lock is
@@ -300,40 +335,28 @@ fn backup_ends_in_time_with_the_final_history_whatever_locks_it_meets() {
     for seed in 0..cases(200, 1000) {
         let mut world = World::new(seed);
         let mut backups = Vec::new();
-        for _ in 0..3 {
+        for patience in [Patience::Attended, Patience::Background, Patience::Stopping] {
             world.run(40);
-            let reader = SnapshotReader { timestamp: world.timestamp(), is_backup: true };
+            let reader = SnapshotReader { timestamp: world.timestamp(), patience };
             let steps_max = world.dice.usize(..4);
             world.run(steps_max);
             backups.push((reader.timestamp, world.read(reader, steps_max)));
         }
         world.run(40);
         for (timestamp, read) in backups {
-            let history = world.final_snapshot(timestamp);
-            for key in KEYS {
-                let found =
-                    read.split(' ').find_map(|pair| pair.strip_prefix(key)?[1..].parse().ok());
-                let wanted = history.get(key.as_bytes()).copied();
-                // A lock that is added to a committed transaction writes below any earlier reader.
-                let is_forged = wanted.is_some_and(|start_ts| world.is_malformed(key, start_ts));
-                assert!(
-                    found == wanted || is_forged,
-                    "seed {seed}: {key} is {found:?}, not {wanted:?}"
-                );
-                values += usize::from(found.is_some());
-            }
+            values += world.check_snapshot(seed, timestamp, &read);
         }
     }
     assert!(values > 100, "only {values} values were read");
 }
 
 /// A world in which a backup, or another reader, is overdue at the locks of `prewrites`.
-fn overdue(prewrites: Vec<PrewriteRequest>, is_backup: bool) -> (World, SnapshotReader) {
+fn overdue(prewrites: Vec<PrewriteRequest>, patience: Patience) -> (World, SnapshotReader) {
     let mut world = World::new(1);
     for request in prewrites {
         world.region.prewritten(PrewriteRequest { lock_ttl: u64::MAX, ..request });
     }
-    let reader = SnapshotReader { timestamp: world.timestamp(), is_backup };
+    let reader = SnapshotReader { timestamp: world.timestamp(), patience };
     world.now += BACKUP_WAIT_MS_MAX << LOGICAL_BITS;
     (world, reader)
 }
@@ -344,27 +367,28 @@ fn two_locks_that_name_each_other_as_primary_do_not_stop_a_backup() {
         primary_lock: b(primary),
         ..prewrite(5, vec![put(key, "1")])
     };
-    let (mut world, reader) = overdue(vec![naming("a", "b"), naming("b", "a")], true);
+    let (mut world, reader) = overdue(vec![naming("a", "b"), naming("b", "a")], Patience::Attended);
     assert_eq!(world.read(reader, 0), "");
     assert_eq!(["a", "b"].map(|key| world.region.get(key, reader.timestamp)), ["-", "-"]);
 }
 
 #[test]
 fn long_transaction_commits_above_the_backup_that_it_has_outlasted() {
-    let (mut world, reader) = overdue(vec![prewrite(5, vec![put("a", "1"), put("b", "1")])], true);
+    let (mut world, reader) =
+        overdue(vec![prewrite(5, vec![put("a", "1"), put("b", "1")])], Patience::Attended);
     assert_eq!(world.read(reader, 0), "");
     let early = world.region.call(commit("a", 5, reader.timestamp)).error.unwrap();
     assert!(early.commit_ts_expired.is_some(), "{early:?}");
-    assert_eq!(world.region.call(commit("a", 5, world.now)).error, None);
+    assert_eq!(world.region.call(commit("a", 5, world.now + 1)).error, None);
 }
 
 #[test]
 fn only_an_overdue_backup_disturbs_a_live_transaction() {
     let plain = || prewrite(5, vec![put("a", "1")]);
     for request in [plain(), asynchronous(plain())] {
-        for is_backup in [false, true] {
-            let (mut world, reader) = overdue(vec![request.clone()], is_backup);
-            world.now -= u64::from(is_backup) << LOGICAL_BITS;
+        for patience in [Patience::Client, Patience::Stopping] {
+            let (mut world, reader) = overdue(vec![request.clone()], patience);
+            world.now -= u64::from(patience == Patience::Stopping) << LOGICAL_BITS;
             let lock = world.region.call(get("a", reader.timestamp)).error.unwrap().locked.unwrap();
             assert_eq!(world.fate(reader, &lock, 0), Fate::Pending);
             assert_eq!(world.region.call(commit("a", 5, 6)).error, None);
@@ -382,7 +406,7 @@ fn overdue_async_commit_is_in_the_backup_only_with_all_its_prewrites() {
             secondaries: vec![b("c"), b("b")],
             ..prewrite(5, mutations)
         };
-        let (mut world, reader) = overdue(vec![asynchronous(request)], true);
+        let (mut world, reader) = overdue(vec![asynchronous(request)], Patience::Stopping);
         assert_eq!(world.read(reader, 0), read, "{written:?}");
     }
 }
@@ -390,7 +414,7 @@ fn overdue_async_commit_is_in_the_backup_only_with_all_its_prewrites() {
 #[test]
 fn primary_that_is_missing_or_no_primary_is_given_the_locks_time_to_live() {
     let at = |ms: u64| ms << LOGICAL_BITS;
-    let reader = SnapshotReader { timestamp: at(11), is_backup: false };
+    let reader = SnapshotReader { timestamp: at(11), patience: Patience::Client };
     for use_async_commit in [false, true] {
         let lock =
             LockInfo { lock_version: at(10), lock_ttl: 5, use_async_commit, ..Default::default() };
@@ -413,7 +437,8 @@ fn primary_that_is_already_above_the_reader_is_passed() {
     let primary = LockInfo { min_commit_ts: 9, ..lock.clone() };
     let status = CheckTxnStatusResponse { lock_info: Some(primary), ..Default::default() };
     for (timestamp, fate) in [(8, Fate::CommitsLater), (9, Fate::Pending)] {
-        let mut inquiry = Inquiry::new(SnapshotReader { timestamp, is_backup: false }, &lock, 9);
+        let mut inquiry =
+            Inquiry::new(SnapshotReader { timestamp, patience: Patience::Client }, &lock, 9);
         assert_eq!(inquiry.on_primary(status.clone()), InquiryStep::Found(fate));
     }
 }
@@ -428,4 +453,45 @@ fn only_a_committed_or_pending_lock_blocks_the_next_look() {
         blockers.are_gone()
     };
     assert_eq!(fates.map(is_passed), [false, false, true, true]);
+}
+
+#[test]
+fn backup_rolls_back_no_transaction_that_is_only_past_its_time_to_live() {
+    for patience in [Patience::Attended, Patience::Background, Patience::Stopping] {
+        let mut world = World::new(1);
+        let start_ts = world.timestamp();
+        let request = prewrite(start_ts, vec![put("a", "1")]);
+        world.region.prewritten(PrewriteRequest { lock_ttl: 1, ..request });
+        let reader = SnapshotReader { timestamp: world.timestamp(), patience };
+        let lock = world.region.call(get("a", reader.timestamp)).error.unwrap().locked.unwrap();
+        world.now += (LOCK_HOLD_MS_MAX - 1) << LOGICAL_BITS;
+        let fate = world.fate(reader, &lock, 0);
+        let waits = patience == Patience::Background;
+        assert_eq!(fate, if waits { Fate::Pending } else { Fate::CommitsLater });
+        assert_eq!(world.region.call(commit("a", start_ts, world.now + 1)).error, None);
+    }
+}
+
+#[test]
+fn waiting_backup_pushes_nothing_and_leaves_a_young_async_commit_to_its_client() {
+    let plain = |key| PrewriteRequest { primary_lock: b("a"), ..prewrite(5, vec![put(key, "1")]) };
+    let torn = |key| asynchronous(PrewriteRequest { secondaries: vec![b("b")], ..plain(key) });
+    let pushable = |key| PrewriteRequest { min_commit_ts: 6, ..plain(key) };
+    for (first, second, patience) in [
+        (pushable("a"), pushable("b"), Patience::Background),
+        (torn("a"), torn("b"), Patience::Attended),
+        (torn("b"), torn("a"), Patience::Attended),
+    ] {
+        let key = text(&first.mutations[0].key);
+        let (mut world, reader) = overdue(vec![first], patience);
+        let lock = world.region.call(get(&key, reader.timestamp)).error.unwrap().locked.unwrap();
+        assert_eq!(world.fate(reader, &lock, 0), Fate::Pending);
+        world.region.prewritten(second);
+    }
+}
+
+#[test]
+fn lock_is_not_committed_below_its_own_bound() {
+    let lock = LockInfo { min_commit_ts: 9, ..Default::default() };
+    assert_eq!([0, 8, 9].map(|ts| Fate::Decided(ts).resolution(&lock)), [Some(0), None, Some(9)]);
 }
