@@ -89,7 +89,7 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
             if keys.iter().any(|key| key.is_empty()) {
                 return Err(bad_arguments("a region cannot be split at the empty key"));
             }
-            let form = if raw { hex::encode } else { boundary };
+            let form = if raw { plain_boundary } else { boundary };
             let keys: Vec<_> = keys.into_iter().map(|key| form(&bytes(key))).collect();
             json!({ "name": "split-region", "keys": keys })
         }
@@ -166,6 +166,11 @@ impl Region {
 /// A key as a boundary in PD's form: memcomparable, in hexadecimal.
 pub fn boundary(key: &[u8]) -> String {
     hex::encode(&memcomparable::encode(key))
+}
+
+/// The same for a raw key of API V1, which is not encoded.
+pub fn plain_boundary(key: &[u8]) -> String {
+    hex::encode(key)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ quorate_duties::finding_codes! {
 
     ZONE_RULE_BROKEN = "zone-rule-broken",
         "Some regions have a replica in a zone that their rule does not permit.",
-        "See whether `quorate ctl region plan` is moving them. If not, check `quorate ctl region scheduler`, and add stores in the permitted zones.";
+        "See whether `quorate ctl region plan` is moving them. If not, check `quorate ctl region scheduler`, and add stores in the permitted zones. Raw keys of prefixes with the same first eight bytes can be kept apart only while tikv-raw-splits is 1.";
 
     REPLICAS_DIFFER = "replicas-differ",
         "Two replicas of a region had different data at the same index of its log.",

@@ -12,7 +12,7 @@ use quorate_ctl::{
     args::prefix_end,
     client::{pd_http::PdHttp, session::Session},
 };
-use quorate_tikv_ctl::region::{Region, Regions, boundary};
+use quorate_tikv_ctl::region::{Region, Regions, boundary, plain_boundary};
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, SYNC, amount};
@@ -120,16 +120,19 @@ impl RegionSurvey {
         let mut findings = Vec::new();
         for data in topology.data.iter().filter(|data| data.api == DataApi::Tikv) {
             let (start, end) = bounds(data);
-            let path = format!("regions/key?format=hex&limit=0&key={start}&end_key={end}");
-            let Regions { regions } = pd.get(&path).await?;
+            let regions = regions_of(&pd, data).await?;
             let demand = self.demand(topology, &after, &regions, seconds);
             let bytes = regions.iter().map(|region| amount(region.approximate_bytes)).sum();
             let planner = Planner { topology, data, demand: &demand, bytes, sync: SYNC };
             let rule = rules.iter().find(|rule| (&rule.start_key, &rule.end_key) == (&start, &end));
-            let present = match rule {
+            // A rule says where the keys will be. Until they have left a forbidden zone, they are
+            // shown there.
+            let mut layouts = regions.iter().filter_map(|region| self.layout(topology, region));
+            let astray = layouts.find(|it| !it.voters.iter().all(|zone| planner.permits(*zone)));
+            let present = astray.or_else(|| match rule {
                 Some(rule) => ruled_layout(topology, rule),
                 None => regions.first().and_then(|region| self.layout(topology, region)),
-            };
+            });
             let is_constrained = !data.zones.is_empty() || !data.jurisdictions.is_empty();
             let permitted =
                 (0..topology.places.len()).filter(|it| is_constrained && planner.permits(*it));
@@ -186,7 +189,25 @@ fn ruled_layout(topology: &Topology, rule: &Rule) -> Option<GroupLayout> {
     Some(GroupLayout { voters, leader: topology.place(&rule.leader)? })
 }
 
-/// The prefix's region boundaries. UTF-8 never ends in byte 255, so the end always exists.
+/// The regions that have the prefix's encoded keys, and then those with its raw keys of API V1.
+async fn regions_of(pd: &PdHttp, data: &DataSpec) -> anyhow::Result<Vec<Region>> {
+    let prefix = data.prefix.as_bytes();
+    let plain = (plain_boundary(prefix), plain_boundary(&prefix_end(prefix)));
+    // The encoded keys of a short prefix begin with it too, and API V2 has only encoded ones.
+    let is_v2 = data.prefix.contains(char::is_control);
+    let encoded = (is_v2 || !bounds(data).0.starts_with(&plain.0)).then(|| bounds(data));
+    let mut all = Vec::new();
+    let mut ids = BTreeSet::new();
+    for (start, end) in encoded.into_iter().chain((!is_v2).then_some(plain)) {
+        let path = format!("regions/key?format=hex&limit=0&key={start}&end_key={end}");
+        let Regions { regions } = pd.get(&path).await?;
+        all.extend(regions.into_iter().filter(|region| ids.insert(region.id)));
+    }
+    Ok(all)
+}
+
+/// The bounds with which the prefix's rule is stored. The stores derive the range of its raw keys
+/// from them. UTF-8 never ends in byte 255, so the end always exists.
 fn bounds(data: &DataSpec) -> (String, String) {
     (boundary(data.prefix.as_bytes()), boundary(&prefix_end(data.prefix.as_bytes())))
 }

@@ -236,12 +236,14 @@ impl PdAgent {
         let is_pair =
             serving == 2 && stores.values().all(|it| it.condition.is_up && age(it) >= DOWN_GRACE);
         let fragile = too_few_replicas(core.replicas_in(&state), &stores);
-        let rules = state.catalog.rules.clone();
+        let rules = state.rules_in_force();
+        let raw_rules = state.raw_rules();
         drop(state);
         let fragile = fragile.or_else(|| is_pair.then(|| self.fragile_regions(serving))?);
         report.check("redundancy of regions", fragile);
-        if is_settled && stores.values().any(|it| !it.location.zone().is_empty()) {
-            report.check("zones of regions", self.misplaced_regions(&stores, &rules));
+        let has_zones = stores.values().any(|it| !it.location.zone().is_empty());
+        if is_settled && (has_zones || !rules.is_empty()) {
+            report.check("zones of regions", self.misplaced_regions(&stores, &rules, &raw_rules));
         }
         let answering = stores.iter().filter(|(_, it)| !is_down(it)).map(|(store, _)| *store);
         let mut findings = self.weak_regions(&answering.collect(), wanted);
@@ -284,6 +286,7 @@ impl PdAgent {
         &self,
         stores: &BTreeMap<StoreId, StoreProfile>,
         rules: &[ZoneRule],
+        raw_rules: &[ZoneRule],
     ) -> Vec<HealthFinding> {
         let all: BTreeSet<_> = stores.values().map(|it| it.location.zone()).collect();
         let [mut forbidden, mut bunched] = <[Examples; 2]>::default();
@@ -292,7 +295,12 @@ impl PdAgent {
             let zones: Vec<_> = voters.map(|it| it.location.zone()).collect();
             let can_spread = zones.len().min(all.len()) >= REDUNDANT_MIN;
             let rules = ZoneRule::covering(rules, region);
-            if rules.iter().any(|rule| zones.iter().any(|zone| !rule.permits(zone))) {
+            // A learner has the data too.
+            let is_broken = |rule: &ZoneRule| {
+                let mut holders = region.replicas().filter_map(|it| stores.get(&it.store()));
+                holders.any(|it| !rule.permits(it.location.zone()))
+            };
+            if rules.iter().chain(ZoneRule::covering(raw_rules, region)).any(is_broken) {
                 forbidden.add(region.id);
             } else if rules.is_empty() && can_spread && needs_one_zone(&zones) {
                 bunched.add(region.id);

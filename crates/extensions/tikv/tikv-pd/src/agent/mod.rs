@@ -32,6 +32,7 @@ mod status;
 mod task;
 mod time;
 mod timestamps;
+mod zone_rules;
 
 pub(crate) use gc::OWN_SERVICES;
 

@@ -158,8 +158,8 @@ impl Core {
         let mut decisions = Decisions::default();
         let Some(stores) = self.profiles(state) else { return decisions };
         self.configure_scheduler(state);
+        let rules = &state.rules_in_force();
         let State { table, load, plans, scheduler, catalog, .. } = state;
-        let rules = catalog.rules.as_slice();
         let settings = catalog.scheduler;
         let cluster =
             ClusterFacts { table, load, stores: &stores, plans: &plans.open, rules, settings, now };

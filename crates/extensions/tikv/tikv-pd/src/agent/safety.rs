@@ -26,7 +26,7 @@ impl PdAgent {
 impl Core {
     pub(super) fn with_copies<T>(&self, state: &State, ask: impl FnOnce(CopyFacts<'_>) -> T) -> T {
         let stores: BTreeMap<StoreId, StoreProfile> = self.known_profiles(state);
-        ask(CopyFacts { table: &state.table, stores: &stores, rules: &state.catalog.rules })
+        ask(CopyFacts { table: &state.table, stores: &stores, rules: &state.rules_in_force() })
     }
 
     /// A rule's refusal is final. Any other may pass, when a store returns or a replica is mended.

@@ -13,7 +13,7 @@ use super::{
     cluster::{Cluster, boundary},
     service::{get, http},
 };
-use crate::{PdConfig, SettingName};
+use crate::{PdConfig, PdError, SettingName};
 
 const LEFT: RegionId = RegionId(2);
 const DAY_MS: i64 = 86_400_000;
@@ -73,6 +73,71 @@ fn neither_scatter_nor_an_older_plan_enters_a_forbidden_zone() {
     }
     let plan = cluster.run(core.plans()).unwrap().remove(0);
     assert!(plan.state != PlanState::Done && voters(&cluster) == [1], "{plan:?}");
+}
+
+/// One replica, with store 1 in the zone `us` and the others in `eu`.
+fn zoned(config: &mut PdConfig) {
+    let zone = if config.store.id.0 == 1 { "us" } else { "eu" };
+    (config.replicas, config.store.labels) = (1, vec![("zone".into(), zone.into())]);
+}
+
+#[test]
+fn raw_keys_that_no_allowed_boundary_keeps_apart_are_reported() {
+    let mut cluster = Cluster::with(1, 1, zoned);
+    cluster.start(2);
+    cluster.pass(2);
+    assert_eq!(set(&mut cluster, "tikv-raw-splits", 0).0, 200);
+    let rule = |zone: &str| {
+        let [start, end] = ["/", "0"].map(|last| boundary(&format!("customers/{zone}{last}")));
+        let zones = vec![zone.to_owned()];
+        ZoneRule { start, end, permitted: zones.clone(), zones, leader: zone.into() }
+    };
+    cluster.run(cluster.core(1).rules(Some(vec![rule("eu"), rule("us")]))).unwrap();
+    cluster.pass(120);
+    assert!(cluster.table(1).unwrap().iter().all(|it| it.region.start != "customers/eu/"));
+    assert!(examine(&cluster, 1).0.contains(&"zone-rule-broken".into()));
+}
+
+#[test]
+fn raw_keys_of_a_prefix_in_a_forbidden_zone_are_reported_and_moved() {
+    let region_of = |cluster: &Cluster, key: &[u8]| {
+        cluster.table(1).unwrap().into_iter().find(|it| it.region.contains(key)).unwrap().region
+    };
+    let place = |cluster: &mut Cluster, key: &[u8], store| {
+        let operator = Operator::Place(region_of(cluster, key).id, [StoreId(store)].into());
+        cluster.run(cluster.core(1).operate(operator))
+    };
+    // Only the raw keys of the prefix are on the wrong store, as an earlier release has left them.
+    let ruled = |configure| {
+        let mut cluster = Cluster::with(1, 1, configure);
+        cluster.start(2);
+        cluster.pass(2);
+        let [start, end] = ["customers/eu/", "customers/eu0"].map(boundary);
+        cluster.run(cluster.core(1).split(&[start.clone(), end.clone()])).unwrap();
+        cluster.pass(2);
+        place(&mut cluster, &start, 2).unwrap();
+        let zones = vec!["eu".to_owned()];
+        let rule = ZoneRule { start, end, permitted: zones.clone(), zones, leader: "eu".into() };
+        cluster.run(cluster.core(1).rules(Some(vec![rule]))).unwrap();
+        cluster.pass(65);
+        cluster
+    };
+    let is_broken = |cluster: &Cluster| examine(cluster, 1).0.contains(&"zone-rule-broken".into());
+    assert!(is_broken(&ruled(|config| {
+        zoned(config);
+        config.schedules = false;
+    })));
+    let mut cluster = ruled(zoned);
+    let key = b"customers/eu/anna";
+    cluster.until("the raw keys have moved", |it| {
+        region_of(it, key).replicas().all(|replica| replica.store() == StoreId(2))
+    });
+    let region = region_of(&cluster, key);
+    assert_eq!([&region.start, &region.end], ["customers/eu/", "customers/eu0"]);
+    assert!(!is_broken(&cluster));
+    let (groups, _) = cluster.running[&1].agent.copies_on(StoreId(2));
+    assert_eq!(groups.iter().filter(|it| !it.forbidden.is_empty()).count(), 2);
+    assert!(matches!(place(&mut cluster, key, 1), Err(PdError::Invalid(_))));
 }
 
 #[test]

@@ -71,3 +71,15 @@ parent: [a]";
         .map(|address| topology.place_of(address.parse().unwrap()));
     assert_eq!(places, [Some(0), Some(1), Some(1), Some(1), None]);
 }
+
+#[test]
+fn only_the_keyspace_of_a_prefix_of_api_v2_may_have_control_characters() {
+    let is_taken = |data: &str| {
+        let text = format!("places: [{{name: a}}]\nparent: [a]\ndata: [{{prefix: {data}}}]");
+        Topology::parse(text.as_bytes()).is_ok()
+    };
+    assert!(is_taken(r#""r\0\0\x01eu/", api: tikv"#) && is_taken(r#""x\0\0\0", api: tikv"#));
+    for data in [r#""r\0\0\0eu/""#, r#""r\0\0\0\n", api: tikv"#, r#""a\0\0\0", api: tikv"#] {
+        assert!(!is_taken(data), "{data}");
+    }
+}

@@ -5,7 +5,8 @@ use std::{ops::RangeInclusive, time::Duration};
 use serde_saphyr::Spanned;
 
 use super::{
-    DataSpec, PlaceSpec, Prices, SiteSpec, Topology, TopologyError, file, network::IpNetwork,
+    DataApi, DataSpec, PlaceSpec, Prices, SiteSpec, Topology, TopologyError, file,
+    network::IpNetwork,
 };
 use crate::locality::{Distances, Hop};
 
@@ -17,6 +18,7 @@ const PARENT_MEMBERS_MAX: usize = 9;
 const LISTED_PREFIXES_MAX: usize = 256;
 const NAME_BYTES: RangeInclusive<usize> = 1..=40;
 const PREFIX_BYTES: RangeInclusive<usize> = 1..=512;
+const V2_HEAD_BYTES: usize = 4;
 const ROUND_TRIP_MS: RangeInclusive<f64> = 0.0..=10_000.0;
 const MEGABITS: RangeInclusive<f64> = 0.001..=1e6;
 const REQUESTS: RangeInclusive<f64> = 0.0..=10_000.0;
@@ -130,7 +132,7 @@ fn add_site(topology: &mut Topology, site: &file::Site) -> Checked<()> {
     let mut owns = Vec::new();
     for own in &site.owns {
         let others = topology.sites.iter().flat_map(|other| &other.owns).chain(&owns);
-        let own = prefix(own, others)?;
+        let own = prefix(own, DataApi::Etcd, others)?;
         owns.push(own);
     }
     let members = site.members.as_ref().map_or(1, |members| members.value);
@@ -140,7 +142,7 @@ fn add_site(topology: &mut Topology, site: &file::Site) -> Checked<()> {
 
 fn add_data(topology: &mut Topology, data: &file::Data) -> Checked<()> {
     let others = topology.data.iter().filter(|other| other.api == data.api);
-    let prefix = prefix(&data.prefix, others.map(|other| &other.prefix))?;
+    let prefix = prefix(&data.prefix, data.api, others.map(|other| &other.prefix))?;
     let zones = resolve_all(topology, constraint(data.zones.as_ref())?)?;
     let mut jurisdictions = Vec::new();
     for it in constraint(data.jurisdictions.as_ref())? {
@@ -162,9 +164,16 @@ fn constraint(list: Option<&Spanned<Vec<Spanned<String>>>>) -> Checked<&[Spanned
     }
 }
 
-fn prefix<'a>(own: &Spanned<String>, others: impl Iterator<Item = &'a String>) -> Checked<String> {
+fn prefix<'a>(
+    own: &Spanned<String>,
+    api: DataApi,
+    others: impl Iterator<Item = &'a String>,
+) -> Checked<String> {
     let text = &own.value;
-    if !PREFIX_BYTES.contains(&text.len()) || text.contains(char::is_control) {
+    // A key of TiKV's API V2 begins with its mode and the three bytes of its keyspace's id.
+    let is_v2 = api == DataApi::Tikv && matches!(text.as_bytes(), [b'r' | b'x', 0, ..]);
+    let rest = text.get(V2_HEAD_BYTES..).filter(|_| is_v2).unwrap_or(text);
+    if !PREFIX_BYTES.contains(&text.len()) || rest.contains(char::is_control) {
         let most = PREFIX_BYTES.end();
         return wrong(own, format!("a prefix has 1 to {most} bytes, and no control character"));
     }
