@@ -28,6 +28,11 @@ const HOW_TO_KEEP_A_STORE: &str = "A store counts as lost if it does not answer,
 const HOW_TO_KEEP_REPLICAS: &str = "The survivors' other replicas of these keys are overwritten or deleted. To keep a \
      store's data, first stop it and run `quorate backup save DIR --data-dir ITS_DIR \
      --allow-incomplete`.";
+const HOW_TO_KEEP_ANY_STORE: &str = "No store survives. A store counts as lost even if its files are whole, and may be the last \
+     copy. To keep one, mount or put back its files, start it, and plan again at its address. After \
+     --force-new-cluster, restart every joined store, also one that still runs. The recovery \
+     deletes no files, but the lost stores can never serve again. Afterwards, run `quorate ctl \
+     region backup restore FILE`.";
 const HOW_TO_KEEP_NAMES: &str = "A keyspace whose name is lost keeps its id and its data, and comes back disabled, as \
      recovered-ID. To keep its name, add --keyspace ID=NAME: ids count from 1, in the order of \
      creation, and each earlier recovery of placement has skipped 64.";
@@ -174,6 +179,7 @@ impl Range {
         let what = match self.region {
             Some(_) if self.is_placement => "placement".to_owned(),
             Some(region) => format!("region {region} {keys}"),
+            None if self.start_key.is_empty() && self.end_key.is_empty() => "all keys".to_owned(),
             None => format!("the keys {keys}"),
         };
         let how = match self.source.as_str() {
@@ -190,6 +196,14 @@ impl Recovery {
     fn lines(&self) -> Vec<String> {
         if self.state == "whole" {
             return vec!["Every region has a majority: there is nothing to recover.".to_owned()];
+        }
+        if self.survivors.is_empty() {
+            let missing = self.ranges.iter().map(|range| range.store);
+            let lost: Vec<_> = missing.chain(self.retires.iter().copied()).collect();
+            let mut lines = vec![format!("stores to give up for good: {}", list(&lost, " "))];
+            lines.extend(self.ranges.iter().map(Range::text));
+            lines.push(HOW_TO_KEEP_ANY_STORE.to_owned());
+            return lines;
         }
         let mut lines = vec![format!("surviving stores: {}", list(&self.survivors, " "))];
         if !self.retires.is_empty() {
@@ -228,7 +242,12 @@ mod tests {
     #[test]
     fn plan_says_how_to_keep_what_it_gives_up() {
         let text = |retires| {
-            let plan = Recovery { state: "planned".into(), retires, ..Recovery::default() };
+            let plan = Recovery {
+                state: "planned".into(),
+                survivors: vec![1],
+                retires,
+                ..Recovery::default()
+            };
             plan.lines().join("\n")
         };
         assert!(text(vec![4]).contains("restart every joined store"));

@@ -124,7 +124,10 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
         }
         StoreVerb::Load => return load::stores(session, &pd).await,
         StoreVerb::Recover(args) => {
-            let stores: Vec<Meta> = list(&pd).await?.0.into_iter().map(|it| it.store).collect();
+            // A member whose store is missing lists no stores, but takes their ids.
+            let has_names = args.stores.iter().any(|store| store.parse::<u64>().is_err());
+            let listed = if has_names { list(&pd).await?.0 } else { Vec::new() };
+            let stores: Vec<Meta> = listed.into_iter().map(|it| it.store).collect();
             let lost = args.stores.iter().map(|store| resolve(&stores, store));
             let lost = lost.collect::<anyhow::Result<Vec<_>>>()?;
             return recover::run(session, pd, &args, &lost).await;

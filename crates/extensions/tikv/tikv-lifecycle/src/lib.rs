@@ -13,6 +13,7 @@
 //! | `steps` | when a running store counts on, so that copies of its directory become old |
 //! | `obstacle` | what the operator is told while that store stays closed |
 //! | `join` | a member's answer to a store that is not a member, and that store's start |
+//! | `total_loss` | which stores an operator may give up when no member's store survives |
 //! | `used_ids` | how a forced cluster skips the store ids that its table has forgotten |
 //! | [`codes`] | the code and the remedy of an obstacle's finding |
 
@@ -23,6 +24,7 @@ mod need;
 mod obstacle;
 mod start;
 mod steps;
+mod total_loss;
 mod used_ids;
 
 pub use directory::{FoundStore, StoreClaim, USE_ANYWAY_FILE};
@@ -31,4 +33,5 @@ pub use need::StoreNeed;
 pub use obstacle::StoreObstacle;
 pub use start::{MemberStart, StartRefusal, StartStep, initial_members};
 pub use steps::{STEP_INTERVAL, StepPace};
+pub use total_loss::{StorePresence, TotalLoss, TotalLossPlan, TotalLossRefusal};
 pub use used_ids::skip_used_id;

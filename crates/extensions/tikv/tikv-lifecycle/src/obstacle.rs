@@ -60,7 +60,8 @@ impl StoreObstacle {
             }
             Self::OnlyStoreMissing(_) => format!(
                 "Mount or put back {path}, and restart the member. If the files are lost for \
-                 good, restore a backup with `quorate backup restore`, or start without --tikv."
+                 good, begin with empty regions by `quorate ctl store recover`, restore a backup \
+                 with `quorate backup restore`, or start without --tikv."
             ),
             Self::OldCopy { .. } => format!(
                 "Put the newest files in {path}, and restart the member. {RECOVER} If no newer \

@@ -40,6 +40,7 @@ pub use saved_settings::SavedSettings;
 pub use service::bounds::{ROUNDED_PEER, round_bound, rounded_region};
 pub use service::routes::{ROUTES, RouteSpec};
 pub use service::{
-    PdAccessCheck, keyspaces::keyspace_meta, pd_service, pd_service_spec, peer_meta, region_meta,
+    PdAccessCheck, TotalRecovery, keyspaces::keyspace_meta, pd_service, pd_service_spec, peer_meta,
+    region_meta,
 };
 pub use shares::{ABOVE_SHARE, StoreShares};

@@ -1,4 +1,5 @@
-//! A member that was forced into a new cluster without its store.
+//! A member that was forced into a new cluster without its store, or whose store `store recover` has
+//! given up.
 //!
 //! An only store that is missing is never given up, since its volume may just not be mounted. The
 //! file `forced-without-store` records that an operator has chosen to go on without it. The store
@@ -32,6 +33,14 @@ pub(super) fn note_start_without_store(
             .is_ok_and(|text| String::from_utf8_lossy(&text).lines().all(|line| line != "forced"))
     };
     if !(config.forces_new_cluster && is_unforced()) {
+        return Ok(());
+    }
+    set_mark(volumes, config)
+}
+
+/// Durably records that the cluster's only store may start empty.
+pub(super) fn set_mark(volumes: &dyn Volumes, config: &ServerConfig) -> anyhow::Result<()> {
+    if is_marked(volumes, config) {
         return Ok(());
     }
     let written = create_marker(volumes, &mark(config));

@@ -16,7 +16,7 @@ use quorate_tikv_pd::PdAgent;
 use quorate_tikv_store::StoreHandle;
 use tokio::sync::watch;
 
-use super::{access::Access, cluster::StoreCluster, metrics};
+use super::{access::Access, cluster::StoreCluster, metrics, total_loss::LossRecovery};
 
 /// The services behind the gate, once the store runs.
 #[derive(Debug)]
@@ -40,6 +40,8 @@ pub(super) struct Gate {
     pub(super) access: Arc<Access>,
     /// They identify the holders of tokens. A joined store has none.
     users: OnceLock<Weak<dyn Users>>,
+    /// Only a member has it.
+    pub(super) loss: OnceLock<Arc<LossRecovery>>,
     /// The time that a request waits for the store to open.
     wait_max: Duration,
     backends: OnceLock<Backends>,
@@ -57,6 +59,7 @@ impl Gate {
             runtime: ports.runtime.clone(),
             access: Arc::new(Access::new(ports, cluster, config)),
             users: OnceLock::new(),
+            loss: OnceLock::new(),
             wait_max: config.cluster_ready_wait,
             backends: OnceLock::new(),
             obstacle: watch::Sender::new(None),
@@ -77,6 +80,11 @@ impl Gate {
     /// The services, once the store runs.
     pub(super) fn opened(&self) -> Option<&Backends> {
         self.backends.get()
+    }
+
+    /// The recovery of a member whose store is missing, until a store runs.
+    pub(super) fn loss_in_charge(&self) -> Option<&LossRecovery> {
+        self.loss.get().map(Arc::as_ref).filter(|it| self.opened().is_none() && it.is_in_charge())
     }
 
     /// Placement's agent, once the store runs.

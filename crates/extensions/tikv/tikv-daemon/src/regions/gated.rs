@@ -12,7 +12,7 @@ use quorate_rpc::{
     activity::{AuditLine, CLIENT_GONE, RefusalKind, RequestFacts},
     grpc::{CallReply, GrpcCall},
 };
-use quorate_tikv_pd::{PdAccessCheck, RouteSpec, StoreAccess};
+use quorate_tikv_pd::{PdAccessCheck, RouteSpec, StoreAccess, TotalRecovery};
 use quorate_tikv_proto::RESTORE_HEADER;
 
 use super::gate::{Backends, Gate};
@@ -104,14 +104,26 @@ impl Gated {
         connection: Arc<ClientConnection>,
         request: Request<RequestBody>,
     ) -> Result<Response<ReplyBody>, Status> {
-        let backends = self.gate.backends().await.map_err(Status::unavailable)?;
         let (mut head, body) = request.into_parts();
+        // It returns as soon as the store is open, or is known to stay closed.
+        let backends = self.gate.backends().await;
+        let recovery =
+            self.gate.loss_in_charge().and_then(|it| Some((it, TotalRecovery::of(&head)?)));
+        if let (Err(why), None) = (&backends, &recovery) {
+            return Err(Status::unavailable(why.clone()));
+        }
         let (name, rules) = (self.route)(&head);
         let mut checked = CheckedCall::new(&self.gate, &connection, name, rules);
         checked.is_page = head.headers.contains_key(ORIGIN);
         checked.path = head.uri.path_and_query().map(|path| cut(path.as_str()));
         let checked = Arc::new(checked);
         checked.admit(&head.headers).await?;
+        if let Some((loss, request)) = recovery {
+            let answer = Box::pin(loss.recover(&request, || checked.check())).await;
+            checked.end(answer.as_ref().err().map(Status::message));
+            return Ok(Response::new(ReplyBody::Plain(format!("{}\n", answer?).into())));
+        }
+        let backends = backends.map_err(Status::unavailable)?;
         let again = Arc::clone(&checked);
         head.extensions.insert(PdAccessCheck(Arc::new(move |body| {
             again.body.get_or_init(|| shown_body(body));
@@ -293,9 +305,13 @@ fn cut(text: &str) -> String {
 
 fn refusal(status: &Status) -> Response<ReplyBody> {
     let mut response = Response::new(ReplyBody::Plain(format!("{}\n", status.message()).into()));
-    let is_denied = status.code() == Code::PermissionDenied;
-    *response.status_mut() =
-        if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
+    *response.status_mut() = if status.code() == Code::PermissionDenied {
+        StatusCode::FORBIDDEN
+    } else if status.code() == Code::InvalidArgument {
+        StatusCode::BAD_REQUEST
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
     response
 }
 

@@ -20,6 +20,7 @@ use super::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
     driver::{Driver, Opened},
     forced, need, saved_settings,
+    total_loss::LossRecovery,
     users::{Derived, Policy, UserList},
 };
 use quorate_assembly::{Directories, StorePeers};
@@ -101,12 +102,21 @@ impl MemberStore<'_> {
     async fn open(&self) -> anyhow::Result<Option<(Opened, StoreTable)>> {
         let driver = self.driver;
         let mut progress = Progress::default();
+        let new = || LossRecovery::new(self.handle, &driver.ports, &driver.config);
+        let loss = driver.gate.loss.get_or_init(new);
         loop {
             // The readers are dropped at once, because a reader pins its state's files.
             let level = self.handle.reader().feature_level()?;
             let table = self.handle.reader().store_table()?;
             let step = self.decide(table.as_ref(), level, &mut progress).await?;
             let table = table.unwrap_or_default();
+            let own = table.of_member(self.handle.membership().me.0).map(|row| row.id);
+            let is_missing = matches!(
+                step,
+                StartStep::Hold(StoreObstacle::Missing { .. } | StoreObstacle::OnlyStoreMissing(_))
+            );
+            // The directory may have another store's files, which could be the last copy.
+            loss.note(own.filter(|_| is_missing && progress.was_missing));
             let is_last = matches!(step, StartStep::Open(_));
             let pause = self.take(step, &table, &mut progress).unwrap_or_else(|error| {
                 let obstacle = StoreObstacle::Unopened(format!("{error:#}"));
@@ -194,7 +204,7 @@ impl MemberStore<'_> {
     /// Bootstraps the regions again on the only store. No remaining store has received its votes,
     /// so it keeps its id, and its former files become an old copy.
     fn begin_anew(&self, table: StoreTable, store: u32) -> anyhow::Result<Opened> {
-        tracing::warn!(store, "the cluster was forced without its store; the regions begin empty");
+        tracing::warn!(store, "an operator has given up the last store; the regions begin empty");
         let claim = super::directory::Claim { nonce: table.nonce, store };
         self.driver.directory.claim(claim)?;
         self.driver.directory.count_start(table.last_start(store).saturating_add(1));

@@ -5,7 +5,8 @@
 //! | `directory` | the store's directory, and which store it holds |
 //! | `member` | on a member, the steps towards an open store that `quorate-tikv-lifecycle` decides |
 //! | `need` | asks the running stores whether the regions need a store, and answers that |
-//! | `forced` | the mark of a member that was forced into a new cluster without its store |
+//! | `forced` | the mark of a member whose operator has chosen to go on without its store |
+//! | `total_loss` | `store recover` at a member whose store is missing |
 //! | `joined` | the process of a store that is not a member |
 //! | `questions`, `admission` | the requests of such a store, and a member's replies |
 //! | `cluster` | the state of etcd's group that both kinds of store need |
@@ -46,6 +47,7 @@ mod runner;
 mod saved_settings;
 mod sizes;
 mod steps;
+mod total_loss;
 mod users;
 
 use std::{path::Path, sync::Arc};

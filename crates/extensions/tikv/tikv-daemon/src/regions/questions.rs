@@ -87,7 +87,8 @@ pub(super) struct UsersPage {
 /// Whether the regions need a store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct NeedAnswer {
-    /// 1: none lists it; 2: all can spare it; 3: one needs it; else: unknown.
+    /// 1: none lists it; 2: all can spare it; 3: one needs it; else: unknown. With 5, the member
+    /// that answers has no files of a store.
     #[prost(uint32, tag = "1")]
     pub(super) kind: u32,
     #[prost(string, tag = "2")]

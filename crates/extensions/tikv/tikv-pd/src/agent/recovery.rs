@@ -190,8 +190,9 @@ impl Core {
             self.ask(*store, RecoveryCall::Retire(lost.clone())).await?;
         }
         Err(PdError::Unavailable(format!(
-            "store {first} is not retired yet. That takes a member whose store runs, and a \
-             majority of etcd's members: if that is lost too, start one with --force-new-cluster"
+            "store {first} is not retired yet. If no member's store runs, repeat the command at a \
+             member. It needs a majority of etcd's members: if that is lost too, start one with \
+             --force-new-cluster"
         )))
     }
 

@@ -4,9 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use http::{
-    HeaderValue, Method, Request, Response, StatusCode,
-    header::{CONTENT_TYPE, ORIGIN},
-    request::Parts,
+    HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts,
 };
 use quorate_rpc::{ReplyBody, RequestBody};
 use quorate_tikv_placement::{PlanChange, StoreStage};
@@ -48,10 +46,6 @@ pub(crate) async fn serve(core: &Arc<Core>, request: Request<RequestBody>) -> Re
 
 async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<String, Failure> {
     let is_change = head.method != Method::GET;
-    if is_change && head.headers.contains_key(ORIGIN) {
-        let why = "a web page may not change the cluster through PD's routes";
-        return Err(Failure(StatusCode::FORBIDDEN, why.into()));
-    }
     let (route, argument) = routes::find(head)?;
     let body = &if is_change { read_body(core, head, body).await? } else { Bytes::new() };
     let store = || parse(argument).map(StoreId);
@@ -156,9 +150,8 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         }
         R::Origins => locality::origins(core),
         R::PlanRecovery | R::Recover => {
-            let lost = parameter(head, "lost").unwrap_or_default().split_terminator(',');
             let request = RecoveryRequest {
-                lost: lost.map(|id| parse(id).map(StoreId)).collect::<Result<_, _>>()?,
+                lost: recovery::lost_stores(head)?.into_iter().map(StoreId).collect(),
                 gives_up_damage: chosen(head, "damaged", &["true", "false"])? == ["true"],
                 acts: route == R::Recover,
                 keyspace_names: recovery::keyspace_names(parameter(head, "keyspaces"))?,

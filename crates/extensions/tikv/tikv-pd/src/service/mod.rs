@@ -43,6 +43,7 @@ use quorate_tikv_proto::{
 use self::in_flight::CallsInFlight;
 pub use self::{
     meta::{peer_meta, region_meta},
+    recovery::TotalRecovery,
     request::PdAccessCheck,
 };
 use crate::{ABOVE_SHARE, PdAgent, PdError, StoreAccess, agent::Core};

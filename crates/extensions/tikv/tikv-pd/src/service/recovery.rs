@@ -1,16 +1,73 @@
 //! The route of `quorate ctl store recover`: `GET` plans, and `POST` also takes steps.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use http::request::Parts;
 use quorate_tikv_placement::{KEYSPACES_MAX, check_keyspace_name};
 use quorate_tikv_proto::hex;
 use quorate_tikv_region::{PLACEMENT_REGION, RecoveredRange, RecoverySource};
 use serde_json::{Value, json};
 
+use super::{
+    request::{Failure, parameter, parse},
+    routes::{self, HttpRoute},
+};
 use crate::{
     PdError,
     agent::{Core, RecoveryOutcome, RecoveryRequest},
 };
+
+/// A request of this route to a member whose store is missing.
+#[derive(Debug)]
+pub struct TotalRecovery {
+    /// The stores that the operator calls lost.
+    pub lost: BTreeSet<u32>,
+    /// Whether the stores are given up, or only listed.
+    pub acts: bool,
+}
+
+impl TotalRecovery {
+    /// `None` unless it is a valid request of this route.
+    pub fn of(head: &Parts) -> Option<Self> {
+        let (route, _) = routes::find(head).ok()?;
+        let acts = route == HttpRoute::Recover;
+        let lost = lost_stores(head).ok()?;
+        (acts || route == HttpRoute::PlanRecovery).then_some(Self { lost, acts })
+    }
+
+    /// The answer while there is no plan yet.
+    pub fn waiting(why: &str) -> Value {
+        json!({ "state": "waiting", "why": why })
+    }
+
+    /// The plan of the member that lacks `store`. It knows no regions, so it has one range.
+    pub fn plan(store: u32, survivors: &BTreeSet<u32>, retires: &BTreeSet<u32>) -> Value {
+        let (source, loss) = if survivors.is_empty() {
+            ("nothing", "all keys and keyspaces of TiKV's API, which only a restore brings back")
+        } else {
+            let loss = "all that reached only lost stores. Without --yes, a surviving store's \
+                        address in --endpoints lists that by region";
+            ("survivor", loss)
+        };
+        let all = json!({
+            "region": null,
+            "is_placement": false,
+            "start_key": "",
+            "end_key": "",
+            "store": survivors.first().unwrap_or(&store),
+            "source": source,
+            "may_lose": loss,
+        });
+        json!({ "state": "planned", "survivors": survivors, "retires": retires, "ranges": [all] })
+    }
+}
+
+pub(super) fn lost_stores(head: &Parts) -> Result<BTreeSet<u32>, Failure> {
+    parameter(head, "lost").unwrap_or_default().split_terminator(',').map(parse).collect()
+}
 
 /// The plan as it was before this call's steps, or why there is none yet.
 pub(super) async fn recover(core: &Arc<Core>, request: &RecoveryRequest) -> Result<Value, PdError> {

@@ -1,6 +1,6 @@
 //! The table of HTTP routes, with the rules and the query parameters of each. Any other is refused.
 
-use http::{Method, StatusCode, request::Parts};
+use http::{Method, StatusCode, header::ORIGIN, request::Parts};
 use quorate_calls::{Rules, store_rules};
 
 use super::request::{Failure, bad_request, pairs};
@@ -135,8 +135,12 @@ fn relative_path(head: &Parts) -> &str {
     path.strip_prefix("/pd/api/").unwrap_or(path)
 }
 
-/// [`RouteSpec::find`], with a check of the query's parameters.
+/// [`RouteSpec::find`], with a check of the request's origin and of the query's parameters.
 pub(super) fn find(head: &Parts) -> Result<(HttpRoute, &str), Failure> {
+    if head.method != Method::GET && head.headers.contains_key(ORIGIN) {
+        let why = "a web page may not change the cluster through PD's routes";
+        return Err(Failure(StatusCode::FORBIDDEN, why.into()));
+    }
     let (spec, argument) = RouteSpec::find(head).ok_or_else(|| unserved(head))?;
     let mut seen = Vec::new();
     for (name, _) in pairs(head) {

@@ -6,10 +6,28 @@ use quorate_test_support::wait_until;
 use rustix::process::Signal;
 
 use super::{Members, stores_of};
-use crate::process::{Program, ctl, ctl_at_last, wait_logged};
+use crate::{
+    listeners::{connect, exchange},
+    process::{Program, ctl, ctl_at_last, wait_logged},
+};
 
 fn stop(program: Program) {
     assert!(program.end(Signal::TERM).success());
+}
+
+/// Starts a store that joins the first member.
+fn join(members: &Members, name: &str) -> Program {
+    let port = crate::process::free_ports();
+    let line = format!(
+        "server --name={name} --data-dir={0}/{name} --log-outputs={0}/{name}.log \
+             --listen-client-urls={1} --advertise-client-urls={1} --listen-peer-urls={2} \
+             --initial-advertise-peer-urls={2} --tikv-join=http://127.0.0.1:{3}",
+        members.home.path().display(),
+        format_args!("http://127.0.0.1:{port}"),
+        format_args!("http://127.0.0.1:{}", port + 1),
+        members.ports[0] + 1,
+    );
+    Program::start(&line.split_whitespace().collect::<Vec<_>>())
 }
 
 /// Three members at the newest feature level, with a key that the first one's store has.
@@ -85,26 +103,13 @@ fn forced_member_skips_the_store_ids_that_only_its_regions_know() {
     let members = Members::new(1);
     let dir = members.home.path().join("m0");
     let old = members.home.path().join("old");
-    let join = |name: &str| {
-        let port = crate::process::free_ports();
-        let line = format!(
-            "server --name={name} --data-dir={0}/{name} --log-outputs={0}/{name}.log \
-             --listen-client-urls={1} --advertise-client-urls={1} --listen-peer-urls={2} \
-             --initial-advertise-peer-urls={2} --tikv-join=http://127.0.0.1:{3}",
-            members.home.path().display(),
-            format_args!("http://127.0.0.1:{port}"),
-            format_args!("http://127.0.0.1:{}", port + 1),
-            members.ports[0] + 1,
-        );
-        Program::start(&line.split_whitespace().collect::<Vec<_>>())
-    };
     let first = members.start(0, "--tikv");
     members.ctl("raw put kept value");
     stop(first);
     assert!(
         std::process::Command::new("cp").arg("-R").args([&dir, &old]).status().unwrap().success()
     );
-    let both = [members.start(0, "--tikv"), join("lost")];
+    let both = [members.start(0, "--tikv"), join(&members, "lost")];
     members.ctl("region move 1 1 2");
     both.into_iter().for_each(stop);
 
@@ -116,6 +121,92 @@ fn forced_member_skips_the_store_ids_that_only_its_regions_know() {
     fs::rename(old, dir).unwrap();
     let _forced = members.start(0, "--tikv --force-new-cluster");
     members.ctl("store recover --yes");
-    let _new = join("new");
+    let _new = join(&members, "new");
     wait_until("the new store has id 3", || members.ctl("store list").contains("\n3, "));
+}
+
+#[test]
+fn stores_are_given_up_when_none_survives_and_stay_out_when_they_return() {
+    let members = Members::new(2);
+    let mut programs = members.start_all();
+    let ids = [0, 1].map(|number| members.store_of(number));
+    members.ctl("upgrade finalize 8");
+    let joined = join(&members, "joined");
+    wait_until("the store has joined", || members.ctl("store list").matches("Up").count() == 3);
+    members.ctl("raw put old value");
+    wait_until("it has replicas", || {
+        members.list("region").iter().all(|region| stores_of(region).len() == 3)
+    });
+    stop(joined);
+    programs.drain(..).for_each(stop);
+    let away = |number: usize| members.home.path().join(format!("away{number}"));
+    let first = &members.endpoints()[0];
+    let recover = |more: &[&str]| ctl(first, &[&["store", "recover"], more].concat());
+
+    fs::rename(members.store_dir(0), away(0)).unwrap();
+    let _first = members.start(0, "--tikv");
+    let second = members.start(1, "--tikv");
+    let survivor = format!("but store {} runs", ids[1]);
+    wait_until("the survivor is named", || recover(&[]).is_err_and(|it| it.contains(&survivor)));
+    assert!(recover(&["--yes"]).unwrap_err().contains(&survivor));
+
+    // A store that cannot be opened may still be the last copy.
+    stop(second);
+    let claim = members.store_dir(1).join("claim");
+    let claimed = fs::read(&claim).unwrap();
+    fs::write(&claim, "damaged").unwrap();
+    let second = members.start(1, "--tikv");
+    let ask = |at: usize, method: &str| {
+        let request = format!("{method} /pd/api/v1/quorate/recovery");
+        exchange(connect(&members.endpoints()[at]), &request, "")
+    };
+    wait_logged(&members.log(1), "only etcd's API is served");
+    wait_until("the recovery waits for it", || ask(0, "GET").contains("may have its files"));
+    assert!(ask(1, "GET").contains("the store can't be opened"));
+
+    stop(second);
+    fs::write(claim, claimed).unwrap();
+    fs::rename(members.store_dir(1), away(1)).unwrap();
+    let second = members.start(1, "--tikv");
+    let plan = ctl_at_last(first, &["store", "recover"]);
+    assert!(plan.contains(&format!("give up for good: {} {} 3\n", ids[0], ids[1])), "{plan}");
+    assert!(plan.contains("may lose all keys"), "{plan}");
+    assert!(recover(&["3", "--yes"]).unwrap_err().contains("name it as lost too"));
+    assert!(ask(0, "POST").contains("name it as lost too"));
+    assert_eq!(ctl_at_last(first, &["store", "recover"]), plan, "a plan changes nothing");
+    stop(second);
+    let second = members.start(1, "");
+    assert_eq!(ctl_at_last(first, &["store", "recover"]), plan);
+    recover(&["--yes"]).unwrap();
+    ctl_at_last(first, &["raw", "put", "new", "value"]);
+
+    // Both return with their files, which together were a majority of the old regions.
+    stop(second);
+    fs::rename(away(1), members.store_dir(1)).unwrap();
+    let _second = members.start(1, "--tikv");
+    join(&members, "joined").ended();
+    wait_logged(&members.home.path().join("joined.log"), "this store is retired");
+    assert_eq!(members.store_of(1), 4);
+    assert!(members.store_dir(1).with_extension(format!("retired-{}", ids[1])).exists());
+    assert_eq!(members.ctl("raw scan"), "new\nvalue\n");
+}
+
+#[test]
+fn member_without_its_store_recovers_the_regions_from_a_joined_one() {
+    let members = Members::new(1);
+    let member = members.start(0, "--tikv");
+    let _joined = join(&members, "joined");
+    wait_until("the store has joined", || members.ctl("store list").matches("Up").count() == 2);
+    wait_until("it has replicas", || members.try_ctl("region move 1 1 2").is_ok());
+    for region in members.list("region") {
+        members.ctl(&format!("region move {} 1 2", region["id"]));
+    }
+    members.ctl("raw put kept value");
+    stop(member);
+    fs::remove_dir_all(members.store_dir(0)).unwrap();
+    let _member = members.start(0, "--tikv");
+    let plan = members.ctl("store recover");
+    assert!(plan.contains("surviving stores: 2\nstores to retire for good: 1\n"), "{plan}");
+    members.try_ctl("store recover --yes").unwrap();
+    assert_eq!(members.ctl("raw get kept"), "kept\nvalue\n");
 }
