@@ -28,11 +28,11 @@ const HOW_TO_KEEP_A_STORE: &str = "A store counts as lost if it does not answer,
 const HOW_TO_KEEP_REPLICAS: &str = "The survivors' other replicas of these keys are overwritten or deleted. To keep a \
      store's data, first stop it and run `quorate backup save DIR --data-dir ITS_DIR \
      --allow-incomplete`.";
-const HOW_TO_KEEP_ANY_STORE: &str = "No store survives. A store counts as lost even if its files are whole, and may be the last \
-     copy. To keep one, mount or put back its files, start it, and plan again at its address. After \
-     --force-new-cluster, restart every joined store, also one that still runs. The recovery \
-     deletes no files, but the lost stores can never serve again. Afterwards, run `quorate ctl \
-     region backup restore FILE`.";
+const HOW_TO_KEEP_ANY_STORE: &str = "No store survives. A store counts as lost even if its files \
+     are whole, and may be the last copy. To keep one, mount or put back its files, start it, and \
+     plan again at its address. After --force-new-cluster, restart every joined store, also one \
+     that still runs. The recovery deletes no files, but the lost stores can never serve again. \
+     Afterwards, run `quorate ctl region backup restore FILE`.";
 const HOW_TO_KEEP_NAMES: &str = "A keyspace whose name is lost keeps its id and its data, and comes back disabled, as \
      recovered-ID. To keep its name, add --keyspace ID=NAME: ids count from 1, in the order of \
      creation, and each earlier recovery of placement has skipped 64.";

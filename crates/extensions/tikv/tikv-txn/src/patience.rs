@@ -115,8 +115,8 @@ impl ArchiveHold {
     }
 }
 
-/// The end of a round after `from`, if an open transaction may commit at `earliest_commit` or later.
-/// `None`: no timestamp is left between the two.
+/// The end of a round after `from`, if an open transaction may commit at `earliest_commit` or
+/// later. `None`: no timestamp is left between the two.
 pub fn round_end(from: u64, earliest_commit: u64) -> Option<u64> {
     let end = earliest_commit.saturating_sub(SPARE_TIMESTAMPS).max(from.saturating_add(1));
     (end < earliest_commit).then_some(end)

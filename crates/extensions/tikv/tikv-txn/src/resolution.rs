@@ -5,8 +5,8 @@
 //! - Only the locks of its first look at a range count ([`Blockers`]). A two-phase commit takes its
 //!   timestamp after its last prewrite, and the look has raised `max_ts` for the other commits. So
 //!   the transaction of a lock that appears later commits above the reader's timestamp.
-//! - Once a backup's [`Patience`] has run out, no [`Inquiry`] ends with [`Fate::Pending`]. It pushes
-//!   a two-phase commit above its timestamp, and decides an async commit by its secondaries.
+//! - Once a backup's [`Patience`] has run out, no [`Inquiry`] ends with [`Fate::Pending`]. It
+//!   pushes a two-phase commit above its timestamp, and decides an async commit by its secondaries.
 //!
 //! A client that invents commit timestamps can write below any reader, with or without a lock. That
 //! changes only its own keys.

@@ -1,5 +1,5 @@
-//! A member that was forced into a new cluster without its store, or whose store `store recover` has
-//! given up.
+//! A member that was forced into a new cluster without its store, or whose store `store recover`
+//! has given up.
 //!
 //! An only store that is missing is never given up, since its volume may just not be mounted. The
 //! file `forced-without-store` records that an operator has chosen to go on without it. The store
