@@ -70,8 +70,8 @@ pub use budget::Budget;
 pub use cluster::account::AccountRecords;
 pub use cluster::feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECORDS,
-    FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STORES,
-    FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
+    FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STANDING_GRANTS,
+    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
 };
 pub use cluster::member::{MemberDirectories, MemberDirectory};
 pub use cluster::member_info::{MemberAttributes, MemberInfo};

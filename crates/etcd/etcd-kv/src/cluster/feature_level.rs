@@ -40,6 +40,10 @@ pub const FEATURE_LEVEL_TOKEN_KEY: u8 = 8;
 /// [room of their own](crate::quota_bytes_with_history).
 pub const FEATURE_LEVEL_NET_QUOTAS: u8 = 8;
 
+/// From this level on, a site's grant outlasts its term, a prefix stays closed while it has
+/// stranded writes, and quotas judge the writes that sites forward.
+pub const FEATURE_LEVEL_STANDING_GRANTS: u8 = 8;
+
 /// From this level on, a restore leaves an [`UnfinishedRestore`](crate::UnfinishedRestore), which
 /// earlier releases would ignore.
 pub const FEATURE_LEVEL_RESTORE_GATE: u8 = 8;

@@ -18,6 +18,7 @@ mod prefixes;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
 use quorate_engine::View;
 use quorate_etcd_proto::inspect::Quota;
@@ -33,9 +34,9 @@ pub(crate) use self::{
     prefixes::{PrefixMap, Prefixed},
 };
 use crate::{
-    Budget, Error, ReadError, RequestError,
+    Budget, Error, KeyRange, ReadError, RequestError,
     auth::Tenants,
-    mvcc::index::IndexRange,
+    mvcc::{index::IndexRange, read_view},
     schema::{KeyMeta, REV},
 };
 
@@ -249,6 +250,23 @@ impl Accounts {
         Ok(())
     }
 
+    /// Judges changes of distinct keys that are no client's command, by their net change. `view` is
+    /// as for [`Self::claim`].
+    pub(crate) fn admits(
+        &mut self,
+        view: &dyn View,
+        compact_revision: i64,
+        writes: &[(Bytes, Option<usize>)],
+    ) -> Result<bool, Error> {
+        let claimed = writes.iter().try_for_each(|(key, value_bytes)| {
+            let Some(value_bytes) = value_bytes else { return Ok(()) };
+            self.claim(view, compact_revision, key, put_bytes(key.len(), *value_bytes), false)
+        });
+        let verdict = claimed.and_then(|()| self.judge(view, &ranges_of(writes)));
+        self.end_command();
+        Ok(read_view::split(verdict)?.is_ok())
+    }
+
     /// Accounts for a change at `revision` that replaces the live version `old`. A put has a value
     /// of `value_bytes`.
     pub(crate) fn changed(
@@ -350,6 +368,10 @@ impl Account {
         let is_counted = matches!(progress, Progress::Counted);
         gauges.set(is_counted.then_some((usage.live, usage.history.bytes())));
     }
+}
+
+fn ranges_of(writes: &[(Bytes, Option<usize>)]) -> Vec<IndexRange> {
+    writes.iter().map(|(key, _)| IndexRange::new(KeyRange::new(key, &[]))).collect()
 }
 
 /// What a version with a key and a value of these lengths counts.

@@ -3,12 +3,15 @@
 //! It knows a put, and a transaction that puts one key if its comparisons hold, as Kubernetes and
 //! locks do. Apply judges all other commands, and every case of doubt.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 
 use super::{
     Gauges,
     limits::{Amount, Claim},
-    put_bytes,
+    put_bytes, ranges_of,
 };
 use crate::{
     Command, KeyRange, ReadError, Reader, auth::AuthStore, is_costly, mvcc::index::IndexRange,
@@ -60,6 +63,31 @@ impl Reader {
         }
         let comparisons = pb::TxnRequest { compare: compare.to_vec(), ..pb::TxnRequest::default() };
         Ok(self.txn(&comparisons)?.succeeded)
+    }
+
+    /// Whether the quotas have room now for changes of distinct keys that this cluster's log will
+    /// not judge. Each key comes with the length of its value, unless it is deleted.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn fits_quotas(&self, writes: &[(Bytes, Option<usize>)]) -> Result<bool, ReadError> {
+        let is_net = self.auth().tenants().judges_net_change();
+        let mut claims = BTreeMap::new();
+        for (key, value_bytes) in writes {
+            let found = self.auth().quota_of_key(key).zip(*value_bytes);
+            let Some(((quota, gauges), value_bytes)) = found else { continue };
+            let (live, history_bytes) = gauges.get();
+            let empty = Claim { quota, is_net, live, history_bytes, added: Amount::default() };
+            let (claim, _) = claims.entry(&quota.prefix).or_insert((empty, gauges));
+            claim.added.add_version(put_bytes(key.len(), value_bytes));
+        }
+        for (claim, gauges) in claims.values() {
+            if !claim.fits_after(&**self.view(), &ranges_of(writes))? {
+                gauges.count_refusal();
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -143,6 +143,13 @@ impl<'a, 's> SiteWriter<'a, 's> {
         })
     }
 
+    /// Whether the prefixes' quotas admit these changes of distinct keys, as they would a client's
+    /// transaction. Each key comes with the length of its value, unless it is deleted.
+    pub fn fits_quotas(&mut self, writes: &[(Bytes, Option<usize>)]) -> Result<bool, Error> {
+        let compact_revision = self.run.read_view().compact_revision;
+        self.run.known.accounts.admits(&self.run.staged, compact_revision, writes)
+    }
+
     /// Deletes a range of keys as one revision.
     pub fn clear(&mut self, key: Bytes, range_end: Bytes) -> Result<(), Error> {
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
