@@ -10,7 +10,8 @@ use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, Reader, Reply, RequestError};
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use quorate_sites::{
-    Forwarded, KeyWrite, PrefixHolding, ReadSites, SiteRefusal, SiteSpan, SiteView, shown, site,
+    Forwarded, KeyWrite, PrefixHolding, ReadSites, SiteRefusal, SiteSpan, SiteView, fits_quotas,
+    shown, site,
 };
 use tonic::Code;
 
@@ -65,6 +66,11 @@ impl SiteDriver {
                 found @ (Ok(_) | Err(ServerError::Request(RequestError::KeyNotFound))) => found,
                 Err(error) => return Err(error),
             };
+            let writes = evaluation.as_ref().map(|it| it.writes.clone()).unwrap_or_default();
+            // The cache will hold them, so the site's quotas count as well as the parent's.
+            if !fits_quotas(&reader, &writes)? {
+                return Err(RequestError::NoSpace.into());
+            }
             let before = reader.revision();
             drop(reader);
             let request = Forwarded {
@@ -72,7 +78,7 @@ impl SiteDriver {
                 prefix: held.prefix.clone(),
                 feed: held.id,
                 if_position: (!is_blind).then_some(position),
-                writes: evaluation.as_ref().map(|it| it.writes.clone()).unwrap_or_default(),
+                writes,
                 spans: spans.to_vec(),
             };
             let outcome = self.parent()?.forward(request).await?;

@@ -4,6 +4,7 @@
 //! - `service`: what a parent answers its sites; `parent_client`: how a site calls it;
 //! - `grpc_link`: those calls over a socket;
 //! - `tasks`: a site's exchange, the end of terms, and the reports of counts;
+//! - `room`: the space that sites take at a parent, and caches at a site;
 //! - `duties`: what the member reports of all this.
 //!
 //! No decision about ownership is final here: the state machine makes it again.
@@ -15,11 +16,17 @@ mod gate;
 mod grpc_link;
 mod layer;
 mod parent_client;
+mod room;
 mod service;
 mod tasks;
 mod wish;
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -55,6 +62,8 @@ pub struct SiteDriver {
     counts: Mutex<BTreeMap<Bytes, (u64, u64)>>,
     /// A parent's [version](quorate_sites::parent::version), which sites' calls wait on.
     version: watch::Sender<u64>,
+    /// At a parent: the size of the sites' puts that are admitted and not yet applied.
+    incoming_bytes: AtomicU64,
     observed: Mutex<Observed>,
     _thread: TaskThread,
 }
@@ -77,6 +86,7 @@ impl SiteDriver {
             _thread: thread.clone(),
             counts: Mutex::default(),
             version: watch::Sender::new(0),
+            incoming_bytes: AtomicU64::new(0),
             observed: Mutex::default(),
         });
         thread.spawn(Arc::clone(&driver).exchange());
@@ -145,5 +155,8 @@ fn unavailable(text: impl Into<String>) -> ServerError {
 
 /// An outcome that is a refusal, as an error.
 fn accepted(outcome: SiteOutcome) -> Result<SiteOutcome, ServerError> {
+    if outcome.is_out_of_space {
+        return Err(ServerError::Sites(Code::ResourceExhausted, outcome.refusal));
+    }
     if outcome.refusal.is_empty() { Ok(outcome) } else { Err(refused(outcome.refusal)) }
 }

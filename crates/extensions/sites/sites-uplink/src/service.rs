@@ -13,7 +13,7 @@ use quorate_sites::{
     SiteChange, SiteOutcome, SyncReply, SyncRequest, check_site_name,
     health::LinkFault,
     parent,
-    room::{self, QuotaUse},
+    room::{self, QuotaUse, put_bytes},
 };
 use tonic::Status;
 
@@ -91,7 +91,7 @@ impl SiteDriver {
                 reply.outcome = Some(match self.look(|view| parent::position(view, &request))? {
                     Err(refusal) => SiteOutcome { refusal, ..SiteOutcome::default() },
                     Ok(found) if found.is_overtaken || request.writes.is_empty() => found,
-                    Ok(_) => self.commit(None, SiteChange::Forward(request)).await?,
+                    Ok(_) => self.take_forwarded(request).await?,
                 });
             }
             LinkCall::Report(mut report) => {
@@ -133,13 +133,16 @@ impl SiteDriver {
             tracing::warn!(site = request.site, "a site has seen a newer state of this cluster");
             return Ok(reply);
         }
-        let (used_bytes, quota_bytes) = self.handle.quota_use();
-        let is_full = self.handle.reader().is_out_of_space();
-        let quota = QuotaUse { used_bytes, quota_bytes, is_full };
+        let (quota, incoming) =
+            self.reserve(put_bytes(request.batches.iter().flat_map(|it| &it.writes)));
+        let QuotaUse { used_bytes, quota_bytes, .. } = quota;
         let is_held_back = self.look(|view| room::admit_batches(view, &mut request, quota))?;
+        // A backlog that is held back takes no room from the other sites.
+        let incoming = Some(incoming).filter(|_| !request.batches.is_empty());
         if request.changes_parent() {
             self.commit(None, SiteChange::Sync(request.clone())).await?;
         }
+        drop(incoming);
         loop {
             let now_ms = self.runtime.wall_ms();
             let reply =

@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_sites::{
-    Absorption, AccessCount, AccessReport, BacklogEffect, LINK_BATCH_BYTES, LinkCall, ReadSites,
-    SiteChange, SiteEnrolment, SiteOutcome, SyncRequest,
+    Absorption, AccessCount, AccessReport, BacklogEffect, CacheRoom, LINK_BATCH_BYTES, LinkCall,
+    ReadSites, SiteChange, SiteEnrolment, SiteOutcome, SyncRequest,
     health::{CUT_OFF_MS, LinkFailure, LinkFault},
     parent, room, site,
     term::RENEWAL_MS,
@@ -38,11 +39,12 @@ const SLOWEST_BYTES_PER_SECOND: usize = 32 << 10;
 struct Exchange {
     renewed: Option<Moment>,
     /// What the last renewal told the parent; see [`progress`].
-    told: Vec<(u64, bool, bool)>,
+    told: Vec<(u64, Option<Bytes>, bool)>,
     /// Exchanges that failed in a row.
     failures: u32,
     /// Since the parent first held the backlog back: its effect, and when that is computed anew.
     effect: Option<(Option<BacklogEffect>, Moment)>,
+    caches: CacheRoom,
 }
 
 fn failure(fault: LinkFault, text: impl Into<String>) -> LinkFailure {
@@ -64,10 +66,10 @@ fn outcome_of(
 }
 
 /// What the parent learns only from a request that it commits: the binding, loads and releases.
-fn progress(request: &SyncRequest) -> Vec<(u64, bool, bool)> {
+fn progress(request: &SyncRequest) -> Vec<(u64, Option<Bytes>, bool)> {
     let owned = request.holdings.iter().filter(|held| held.is_owned);
-    let owned = owned.map(|held| (held.id, held.load_from.is_none(), held.released_at.is_some()));
-    owned.chain([(request.nonce, false, false)]).collect()
+    let owned = owned.map(|held| (held.id, held.load_from.clone(), held.released_at.is_some()));
+    owned.chain([(request.nonce, None, false)]).collect()
 }
 
 impl SiteDriver {
@@ -82,6 +84,9 @@ impl SiteDriver {
                 continue;
             }
             let failure = self.exchange_once(parent, &mut exchange).await.err();
+            let has_failed = failure.is_some();
+            // A cache without room holds up neither the backlog nor the other caches.
+            let failure = failure.or_else(|| exchange.caches.failure());
             let problem = failure.as_ref().map(|failure| failure.text.clone());
             self.observed.lock().note_exchange(self.runtime.now(), failure);
             let has_turned = problem.is_some() != logged.0.is_some();
@@ -92,9 +97,8 @@ impl SiteDriver {
                 Some(error) => tracing::warn!(error, "the site is not in step with its parent"),
                 None => tracing::info!("the site is in step with its parent"),
             }
-            exchange.failures =
-                if problem.is_some() { exchange.failures.wrapping_add(1) } else { 0 };
-            if problem.is_some() {
+            exchange.failures = if has_failed { exchange.failures.wrapping_add(1) } else { 0 };
+            if has_failed {
                 self.runtime.sleep(PAUSE).await;
             }
             if is_news {
@@ -165,6 +169,8 @@ impl SiteDriver {
             request.effect.clone_from(effect);
         }
         let begun = self.runtime.now();
+        let steady_ms = u64::try_from(begun.since(Moment::default()).as_millis()).unwrap_or(0);
+        exchange.caches.prepare(&mut request, steady_ms);
         let told = progress(&request);
         request.renews = told != exchange.told
             || exchange
@@ -192,10 +198,18 @@ impl SiteDriver {
             reply.ok_or_else(|| failure(LinkFault::Unreachable, "the parent's reply is empty"))?;
         let withheld =
             self.look(|view| site::withhold_overwrites(view, &mut reply)).map_err(own_failure)?;
+        let is_resent = reply.offers.iter().any(|offer| {
+            request.paused_feeds.contains(&offer.id)
+                && (offer.page.is_some() || !offer.batches.is_empty())
+        });
+        let quota = self.quota_use(reply.encoded_len() as u64);
+        self.look(|view| exchange.caches.admit(view, &request, &mut reply, quota, steady_ms))
+            .map_err(own_failure)?;
         let refusal = reply.refusal.clone();
         let delivered = reply.is_bound.then_some(reply.delivered);
         let absorption = SiteChange::Absorb(Absorption::of(&request, reply));
         outcome_of(self.commit(None, absorption).await, LinkFault::Unreachable)?;
+        self.compact_for_caches(&mut exchange.caches).await;
         if request.renews {
             (exchange.renewed, exchange.told) = (Some(begun), told);
         }
@@ -206,6 +220,10 @@ impl SiteDriver {
             exchange.effect.get_or_insert((None, begun));
             let text = "the parent is out of space, or has too many stranded writes";
             return Err(failure(LinkFault::HeldBack, text));
+        }
+        // A parent of an earlier release sends a paused cache's changes again at once.
+        if is_resent && request.batches.is_empty() {
+            self.runtime.sleep(PAUSE).await;
         }
         // A pause would slow down the delivery of the other prefixes.
         let withheld = withheld.filter(|_| request.batches.is_empty());
@@ -249,7 +267,7 @@ impl SiteDriver {
             {
                 let error = self.commit(None, ending).await.err();
                 let error = error.map(|error| error.to_string());
-                tracing::warn!(error, "ending the grants of sites that were silent for their term");
+                tracing::warn!(error, "the grants of sites that were silent for their term lapse");
             }
         }
     }

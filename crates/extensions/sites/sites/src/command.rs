@@ -91,6 +91,29 @@ pub struct SiteOutcome {
     /// The start of the next part of a recovery or discard.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub next: Option<Bytes>,
+    /// For forwarded writes: the refusal is for want of space.
+    #[prost(bool, tag = "7")]
+    pub is_out_of_space: bool,
+}
+
+impl SiteOutcome {
+    /// The refusal of forwarded writes that a prefix's quota has no room for.
+    pub fn over_quota() -> Self {
+        Self::out_of_space(
+            "the prefix's quota at the parent is used up: see `quorate ctl quota list`",
+        )
+    }
+
+    /// The refusal of forwarded writes that the parent has no room for.
+    pub fn parent_is_full() -> Self {
+        Self::out_of_space("the parent has no room for sites: compact it, or raise its quota")
+    }
+
+    fn out_of_space(why: &str) -> Self {
+        // Clients of etcd look for the first words.
+        let refusal = format!("mvcc: database space exceeded: {why}");
+        Self { refusal, is_out_of_space: true, ..Self::default() }
+    }
 }
 
 impl SiteCommand {

@@ -3,8 +3,8 @@
 use quorate_duties::{FindingCode, HealthReport, Severity};
 
 use crate::{
-    AdminReply, KeptSpan, LinkState, SiteRecord, codes, parent::SilenceWatch, prefix_end, shown,
-    term,
+    AdminReply, KeptSpan, LinkState, SiteRecord, codes, outages, parent::SilenceWatch, prefix_end,
+    shown, term,
 };
 
 /// A link that is silent for so long is cut.
@@ -25,6 +25,8 @@ pub enum LinkFault {
     HeldBack,
     /// A load would overwrite keys that the site cannot set aside.
     Withheld,
+    /// The site has no room for the changes of a cache.
+    CacheFull,
 }
 
 /// A member's last failure to exchange with the parent.
@@ -37,7 +39,7 @@ pub struct LinkFailure {
 }
 
 /// Joins the first few of `items`. `None` if there is none.
-fn some_of(items: impl IntoIterator<Item = String>) -> Option<String> {
+pub(crate) fn some_of(items: impl IntoIterator<Item = String>) -> Option<String> {
     let mut items = items.into_iter();
     let named: Vec<_> = items.by_ref().take(NAMED_MAX).collect();
     match items.count() {
@@ -92,6 +94,7 @@ pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: 
             LinkFault::Refused => Some(refused(text)),
             LinkFault::HeldBack => finding(&codes::SITE_HELD_BACK, "The backlog waits"),
             LinkFault::Withheld => finding(&codes::SITE_KEEPS_KEYS, "A prefix is not served"),
+            LinkFault::CacheFull => finding(&codes::SITE_CACHE_FULL, "A cache is out of date"),
         }
     };
     let of_link = failure
@@ -100,6 +103,7 @@ pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: 
         .or_else(|| (!link.refusal.is_empty()).then(|| refused(&link.refusal)));
     report.check("the uplink to the parent", of_link);
     examine_terms(&link, now_ms, report);
+    outages::examine_site(&link, report);
 
     let bytes = link.backlog_bytes;
     let bytes_max = link.backlog_bytes_max;
@@ -157,6 +161,7 @@ pub fn examine_parent(
     seen: ParentObservations<'_>,
     report: &mut HealthReport,
 ) {
+    outages::examine_parent(&status.grants, report);
     let mut check = |subject: &str, code: &FindingCode, lead: &str, items: Vec<String>| {
         let what = some_of(items).map(|items| format!("{lead}: {items}."));
         report.check(subject, what.map(|what| code.finding(Severity::Warning, what)));
@@ -183,14 +188,16 @@ pub fn examine_parent(
     let unproven = failed(LinkFault::Certificate);
     check(subject, &codes::SITE_CERTIFICATE, "Callers are not accepted as sites", unproven);
 
-    let ending = status.grants.iter().filter(|grant| grant.term_ms > 0).filter_map(|grant| {
-        let at = status.sites.binary_search_by(|site| site.name.cmp(&grant.site)).ok()?;
-        let spent_ms = silent_ms(status.sites.get(at)?).filter(|ms| *ms >= grant.term_ms / 2)?;
-        let prefix = shown(&grant.prefix);
-        let spent = spent_ms / 1000;
-        let term = grant.term_ms / 1000;
-        Some(format!("{prefix} of {} ({spent} s of {term} s)", grant.site))
-    });
+    let ending =
+        status.grants.iter().filter(|it| it.term_ms > 0 && !it.is_lapsed).filter_map(|grant| {
+            let at = status.sites.binary_search_by(|site| site.name.cmp(&grant.site)).ok()?;
+            let spent_ms =
+                silent_ms(status.sites.get(at)?).filter(|ms| *ms >= grant.term_ms / 2)?;
+            let prefix = shown(&grant.prefix);
+            let spent = spent_ms / 1000;
+            let term = grant.term_ms / 1000;
+            Some(format!("{prefix} of {} ({spent} s of {term} s)", grant.site))
+        });
     let lead = "Grants are not renewed";
     check("the terms of grants", &codes::SITE_TERM_ENDING, lead, ending.collect());
 

@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_kv::{
-    Command, Error, FEATURE_LEVEL_RECOVERY, KeyRange, ReadError, Reader, Reply, RequestError,
-    RevisionEvents,
+    Command, Error, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STANDING_GRANTS, KeyRange, ReadError,
+    Reader, Reply, RequestError, RevisionEvents,
     sites::{SiteReader, SiteRules, SiteWriter},
 };
 use quorate_etcd_proto::{
@@ -144,6 +144,10 @@ impl<T: Readable> SiteView for Port<T> {
         self.or_default(self.state.reader().feature_level()) >= FEATURE_LEVEL_RECOVERY
     }
 
+    fn has_standing_grants(&self) -> bool {
+        self.or_default(self.state.reader().feature_level()) >= FEATURE_LEVEL_STANDING_GRANTS
+    }
+
     fn report_damage(&self, key: &[u8]) {
         self.or_default::<()>(Err(SiteReader::malformed_row(key)));
     }
@@ -181,6 +185,23 @@ impl SiteSpace for Port<SiteWriter<'_, '_>> {
     fn is_full(&self) -> bool {
         self.state.is_out_of_space()
     }
+
+    fn fits_quotas(&mut self, writes: &[KeyWrite]) -> bool {
+        let fits = self.state.fits_quotas(&sizes(writes));
+        self.or_default(fits)
+    }
+}
+
+/// Whether the prefixes' quotas have room for `writes` in this state.
+///
+/// # Errors
+/// [`ReadError::Store`] only.
+pub fn fits_quotas(reader: &Reader, writes: &[KeyWrite]) -> Result<bool, ReadError> {
+    reader.fits_quotas(&sizes(writes))
+}
+
+fn sizes(writes: &[KeyWrite]) -> Vec<(Bytes, Option<usize>)> {
+    writes.iter().map(|it| (it.key.clone(), (!it.is_delete).then_some(it.value.len()))).collect()
 }
 
 fn range_end(span: &SiteSpan) -> Bytes {

@@ -17,14 +17,18 @@
 //!   parent from when it received it;
 //! - a site that releases a grant never writes under it again, and the parent takes the release
 //!   only when it has every write;
-//! - a write of an ended epoch is stranded, never applied.
+//! - a write of an ended epoch is stranded, never applied;
+//! - a grant whose term ran out resumes only if the parent has not written its prefix since;
+//! - a load ends only when no values of its prefix are stranded or on their way (`parent::opening`).
 //!
 //! A site never overwrites a key that its parent may lack without stranding it first (`kept`).
-//! Rules that release 0.1.4 lacks ask [`SiteView::has_recovery_rules`].
+//! Rules that release 0.1.4 lacks ask [`SiteView::has_recovery_rules`], and those that 0.5.0 lacks
+//! [`SiteView::has_standing_grants`].
 //!
 //! This crate knows no Raft, clock, socket or revision history. Its state lies behind
 //! [`SiteSpace`], which [`RULES`] connects to etcd's key space. Format: `docs/formats/sites.md`.
 
+mod cache_room;
 pub mod codes;
 mod command;
 mod consistency;
@@ -32,6 +36,7 @@ pub mod health;
 mod kept;
 mod key_space;
 mod message;
+mod outages;
 mod ownership;
 pub mod parent;
 mod record;
@@ -41,12 +46,13 @@ mod space;
 mod span;
 pub mod term;
 
+pub use cache_room::CacheRoom;
 pub use command::{SiteChange, SiteCommand, SiteOutcome, apply};
 pub use consistency::{
     Consistency, ConsistencyError, LEVEL_HEADER, ReadGate, ReadStep, Receipt, SESSION_HEADER,
     SESSION_PLACES_MAX, STALENESS_HEADER, SessionToken,
 };
-pub use key_space::{RULES, ReadSites, command_spans, txn_spans};
+pub use key_space::{RULES, ReadSites, command_spans, fits_quotas, txn_spans};
 pub use message::{
     ADMIN_PATH, Absorption, AccessReport, AdminReply, AdminRequest, BacklogEffect, Forwarded,
     GrantOrder, LINK_PATH, LapsedGrants, LinkCall, LinkReply, LinkRequest, ListedWrites, LoadPage,

@@ -63,6 +63,9 @@ pub struct SyncRequest {
     /// The batches are taken even if the parent is full. Only the parent sets this.
     #[prost(bool, tag = "16")]
     pub may_exceed_quota: bool,
+    /// The feeds of caches that have no room at the site. The reply need not carry their keys.
+    #[prost(uint64, repeated, tag = "30")]
+    pub paused_feeds: Vec<u64>,
 }
 
 /// The net effect of a site's backlog on its keys, up to its last deletion.
@@ -131,6 +134,12 @@ pub struct SyncReply {
     /// The parent has lost state that it had sent to this site.
     #[prost(bool, tag = "9")]
     pub is_rolled_back: bool,
+    /// The parent has feature level 8, so only an operator ends a grant.
+    #[prost(bool, tag = "30")]
+    pub has_standing_grants: bool,
+    /// See [`SiteRecord::stranded_writes`].
+    #[prost(uint64, tag = "31")]
+    pub stranded_writes: u64,
 }
 
 /// One prefix in a [`SyncReply`].
@@ -169,6 +178,12 @@ pub struct PrefixOffer {
     /// The most that this position may lag behind the keys' owners, if it is the newest.
     #[prost(uint64, optional, tag = "11")]
     pub behind_ms: Option<u64>,
+    /// See [`PrefixGrant::is_contested`].
+    #[prost(bool, tag = "12")]
+    pub is_contested: bool,
+    /// See [`PrefixHolding::withheld_for`].
+    #[prost(string, tag = "13")]
+    pub withheld_for: String,
 }
 
 /// Keys of a prefix that is being loaded.
@@ -177,7 +192,8 @@ pub struct LoadPage {
     /// All keys from the site's `load_from` up to `next`.
     #[prost(message, repeated, tag = "1")]
     pub pairs: Vec<KeyWrite>,
-    /// None: to the end of the prefix.
+    /// None: to the end of the prefix, which the site then serves. The first key behind the prefix
+    /// makes the site wait for one more page.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub next: Option<Bytes>,
 }
@@ -399,7 +415,8 @@ impl SyncReply {
         let is_known = |(offer, held): (&PrefixOffer, &PrefixHolding)| {
             (offer.id, offer.position, offer.is_releasing, offer.is_writable)
                 == (held.id, held.position, held.is_asked_back, held.is_writable)
-                && held.load_from.is_none()
+                && !offer.restarts
+                && offer.page.is_none()
         };
         self.nonce != request.nonce
             || self.offers.len() != request.holdings.len()

@@ -204,7 +204,7 @@ pub struct EndedGrant {
     pub revision: i64,
 }
 
-/// A prefix that a site owns.
+/// An order that a site own a prefix, and the state of its lease.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PrefixGrant {
     /// The prefix.
@@ -234,6 +234,18 @@ pub struct PrefixGrant {
     /// The term of that grant.
     #[prost(uint64, tag = "9")]
     pub successor_term_ms: u64,
+    /// The term ran out. The parent owns the prefix until the site returns.
+    #[prost(bool, tag = "10")]
+    pub is_lapsed: bool,
+    /// The parent has changed a key of the prefix since the lapse, so an operator must decide.
+    #[prost(bool, tag = "11")]
+    pub is_contested: bool,
+    /// The site may load the prefix, and may not serve it yet.
+    #[prost(bool, tag = "12")]
+    pub is_closed: bool,
+    /// The site whose stranded writes alone keep it closed; empty: none.
+    #[prost(string, tag = "13")]
+    pub withheld_for: String,
 }
 
 /// The recent changes under a shared prefix.
@@ -327,6 +339,12 @@ pub struct LinkState {
     /// From the last reply of a parent that followed it. `None` below feature level 5.
     #[prost(message, optional, tag = "16")]
     pub followed: Option<RenewalMark>,
+    /// The number of its writes that are stranded at the parent, by the last reply.
+    #[prost(uint64, tag = "30")]
+    pub stranded_writes: u64,
+    /// The latest grants that a parent without standing grants has ended after their term.
+    #[prost(message, repeated, tag = "31")]
+    pub expired: Vec<PrefixHolding>,
 }
 
 /// A prefix that a site owns or caches.
@@ -365,6 +383,33 @@ pub struct PrefixHolding {
     /// The site has given the grant up, at this place in its stream.
     #[prost(uint64, optional, tag = "11")]
     pub released_at: Option<u64>,
+    /// See [`PrefixGrant::is_contested`].
+    #[prost(bool, tag = "12")]
+    pub is_contested: bool,
+    /// The site whose stranded writes keep the load from ending; empty: none.
+    #[prost(string, tag = "13")]
+    pub withheld_for: String,
+    /// The stream may have values of the prefix up to this place, so the load ends only once the
+    /// parent has them. `None` below feature level 8.
+    #[prost(uint64, optional, tag = "14")]
+    pub awaited_seq: Option<u64>,
+    /// A page of this load was not stored, since newer values were set aside. The load runs again.
+    #[prost(bool, tag = "15")]
+    pub has_skipped_pages: bool,
+}
+
+impl PrefixGrant {
+    /// Its state in one word, for an operator.
+    pub fn state(&self) -> &'static str {
+        match self {
+            Self { is_contested: true, .. } => "contested",
+            Self { is_lapsed: true, .. } => "lapsed",
+            Self { is_releasing: true, .. } => "releasing",
+            _ if !self.withheld_for.is_empty() => "withheld",
+            Self { is_loaded: true, .. } => "active",
+            _ => "loading",
+        }
+    }
 }
 
 impl KeyWrite {

@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    BacklogEffect, ChangeBatch, SiteRecord, SiteSpan, SiteView, SyncRequest, parent,
+    BacklogEffect, ChangeBatch, KeyWrite, SiteRecord, SiteSpan, SiteView, SyncRequest, parent,
     record::BACKLOG, site, space::decode,
 };
 
 /// One part in this many of a parent's quota is closed to its sites' puts.
 pub const QUOTA_RESERVE_PART: u64 = 10;
 
-/// A parent's size, as one member sees it.
+/// A cluster's size, as one member sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaUse {
     /// The bytes that count against the quota.
@@ -24,6 +24,23 @@ pub struct QuotaUse {
     pub quota_bytes: u64,
     /// The alarm NOSPACE is raised.
     pub is_full: bool,
+}
+
+impl QuotaUse {
+    /// The bytes that are left below the reserve.
+    fn open_bytes(self) -> u64 {
+        (self.quota_bytes - self.quota_bytes / QUOTA_RESERVE_PART).saturating_sub(self.used_bytes)
+    }
+
+    /// At a parent: whether there is room for writes that a site forwards.
+    pub fn admits_forwarded(self, writes: &[KeyWrite]) -> bool {
+        put_bytes(writes) <= if self.is_full { 0 } else { self.open_bytes() }
+    }
+}
+
+/// The size of the puts among `writes`.
+pub fn put_bytes<'a>(writes: impl IntoIterator<Item = &'a KeyWrite>) -> u64 {
+    writes.into_iter().filter(|it| !it.is_delete).map(|it| it.bytes() as u64).sum()
 }
 
 /// At a site: the net effect of its backlog. `None` if that deletes nothing.
@@ -63,7 +80,7 @@ pub fn admit_batches(view: &dyn SiteView, request: &mut SyncRequest, quota: Quot
     let site = parent::site(view, &request.site);
     let effect = request.effect.take();
     let site = site.unwrap_or_default();
-    let open_bytes = (quota_bytes - quota_bytes / QUOTA_RESERVE_PART).saturating_sub(used_bytes);
+    let open_bytes = quota.open_bytes();
     let mut room = if is_full { 0 } else { open_bytes };
     let fits = |batch: &&ChangeBatch| {
         let is_free = batch.is_deletion() || batch.mark.seq <= site.delivered.seq;

@@ -7,11 +7,12 @@ use quorate_probe::rare;
 
 use crate::{
     Absorption, ChangeBatch, KeyWrite, LinkState, ListedWrites, LoadPage, PrefixHolding,
-    PrefixOffer, RenewalMark, SiteBug, SiteEnrolment, SiteSpace, SiteSpan, SiteView, StreamMark,
-    SyncReply, SyncRequest, WriteListing, check_site_name, kept, prefix_end,
+    PrefixOffer, RenewalMark, SITE_PREFIXES_MAX, SiteBug, SiteEnrolment, SiteSpace, SiteSpan,
+    SiteView, StreamMark, SyncReply, SyncRequest, WriteListing, check_site_name, kept, prefix_end,
     record::{BACKLOG, HEAD, LINK},
     shown,
     space::{load, load_from, row_key, save},
+    term,
 };
 
 /// The record of a cluster that is a site.
@@ -49,6 +50,7 @@ pub fn request(
         followed: link.followed,
         effect: None,
         may_exceed_quota: false,
+        paused_feeds: Vec::new(),
     })
 }
 
@@ -93,7 +95,11 @@ pub(crate) fn join(space: &mut dyn SiteSpace, enrolment: &SiteEnrolment) -> Resu
 /// Adds a revision's changes of owned keys to the backlog.
 pub(crate) fn append(space: &mut dyn SiteSpace, mut link: LinkState, writes: Vec<KeyWrite>) {
     let with_epoch = |write: KeyWrite| {
-        let owns = |held: &&PrefixHolding| held.is_owned && write.key.starts_with(&held.prefix);
+        // During a load, only a lease of an earlier grant changes a key. The load replaces that key.
+        let owns = |held: &&PrefixHolding| {
+            let is_loading = held.load_from.is_some() && space.has_standing_grants();
+            held.is_owned && write.key.starts_with(&held.prefix) && !is_loading
+        };
         Some(KeyWrite { epoch: link.holdings.iter().find(owns)?.id, ..write })
     };
     let writes = writes.into_iter().filter_map(with_epoch).collect();
@@ -147,6 +153,11 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
         kept::adopt(space, &link.holdings);
         link.followed = Some(RenewalMark { nonce: link.nonce, renewals: 0 });
     }
+    let has_standing_grants = space.has_standing_grants();
+    if has_standing_grants {
+        link.stranded_writes = reply.stranded_writes;
+        note_expired(&mut link, reply, *sent_ms);
+    }
     link.round += 1;
     (link.nonce, link.parent_ms, link.heard_ms) = (reply.nonce, reply.parent_ms, *sent_ms);
     link.backlog_bytes_max = reply.backlog_bytes_max;
@@ -165,12 +176,16 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
         let held = before.iter().position(|held| held.prefix == offer.prefix);
         let mut held = held.map(|at| before.swap_remove(at)).unwrap_or_default();
         if offer.restarts {
+            // A cache that merely lags has put nothing into the stream since its last load.
+            let lags = !offer.is_owned && held.id == offer.id;
+            let awaited_seq = if lags { held.awaited_seq.unwrap_or(0) } else { link.last.seq };
             held = PrefixHolding {
                 prefix: offer.prefix.clone(),
                 id: offer.id,
                 is_owned: offer.is_owned,
                 load_from: Some(offer.prefix.clone()),
                 load_round: link.round,
+                awaited_seq: has_standing_grants.then_some(awaited_seq),
                 ..PrefixHolding::default()
             };
         }
@@ -198,6 +213,10 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
         let page = offer.page.as_ref().filter(|_| !is_early);
         take_offer(space, &mut link, held, offer, page, *sent_ms);
         held.is_asked_back = offer.is_releasing;
+        if has_standing_grants {
+            held.is_contested = offer.is_contested;
+            held.withheld_for.clone_from(&offer.withheld_for);
+        }
         // A lease is this cluster's own, so its keys would never expire at the next owner.
         if offer.is_releasing && held.released_at.is_none() && !space.has_leased_keys(&held.prefix)
         {
@@ -207,6 +226,22 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     link.holdings = holdings;
     save(space, &[LINK], &link);
     Ok(())
+}
+
+/// Notes the grants that `reply` drops because their term is over, until they are given again.
+fn note_expired(link: &mut LinkState, reply: &SyncReply, sent_ms: u64) {
+    let has_expired = |held: &&PrefixHolding| {
+        let margin_ms = term::margin_ms(held.term_ms);
+        let runs = term::is_running(held.term_ms, margin_ms, link.renewed_ms, sent_ms);
+        reply.is_bound && !reply.has_standing_grants && !held.is_asked_back && !runs
+    };
+    let expired: Vec<_> = link.holdings.iter().filter(has_expired).cloned().collect();
+    link.expired.splice(..0, expired);
+    link.expired.retain(|held| {
+        let span = SiteSpan::prefix(&held.prefix);
+        reply.nonce == link.nonce && reply.offers.iter().all(|it| !span.overlaps(&it.prefix))
+    });
+    link.expired.truncate(SITE_PREFIXES_MAX);
 }
 
 /// Deletes the batches up to `delivered`. False if that is no place of this site's backlog.
@@ -241,23 +276,53 @@ fn take_offer(
         space.write(&batch.writes.iter().filter(is_loaded).cloned().collect::<Vec<_>>());
     }
     if let Some((page, from)) = page.zip(held.load_from.clone()) {
-        let end = page.next.clone().or_else(|| prefix_end(&held.prefix));
-        let mut span = SiteSpan { start: from, end };
-        if !kept::meets(space, &span) {
-            take_page(space, span, page, &held.prefix);
-            held.load_from.clone_from(&page.next);
-        } else if link.backlog_bytes < link.backlog_bytes_max {
-            // The parent strands these writes, since they have no epoch.
-            let (replaced, cut) = kept::set_aside(space, &mut span, page);
-            rare!("kept keys exceed a message", cut.is_some());
-            enqueue(space, link, replaced);
-            take_page(space, span, page, &held.prefix);
-            held.load_from = cut.or_else(|| page.next.clone());
-        }
+        advance_load(space, link, held, from, page, !offer.withheld_for.is_empty());
     }
     if let Some(behind_ms) = offer.behind_ms.filter(|_| held.load_from.is_none()) {
         held.current_ms = sent_ms.saturating_sub(behind_ms);
     }
+}
+
+/// Takes the page that begins at `from`. While values of the prefix are set aside, the parent's may
+/// be older. The page is then only compared, so that no read or watch goes back in time.
+fn advance_load(
+    space: &mut dyn SiteSpace,
+    link: &mut LinkState,
+    held: &mut PrefixHolding,
+    from: Bytes,
+    page: &LoadPage,
+    is_withheld: bool,
+) {
+    let end = page.next.clone().or_else(|| prefix_end(&held.prefix));
+    let mut span = SiteSpan { start: from, end };
+    let mut next = page.next.clone();
+    let is_undelivered =
+        |held: &PrefixHolding, link: &LinkState| held.awaited_seq > Some(link.acked.seq);
+    if kept::meets(space, &span) {
+        if link.backlog_bytes >= link.backlog_bytes_max {
+            return;
+        }
+        // The parent strands these writes, since they have no epoch.
+        let (replaced, cut) = kept::set_aside(space, &mut span, page);
+        rare!("kept keys exceed a message", cut.is_some());
+        next = cut.or(next);
+        if !replaced.is_empty() {
+            enqueue(space, link, replaced);
+            held.awaited_seq = space.has_standing_grants().then_some(link.last.seq);
+        }
+    } else if is_undelivered(held, link) && !held.has_skipped_pages {
+        return;
+    }
+    if is_undelivered(held, link) || (is_withheld && space.has_standing_grants()) {
+        held.has_skipped_pages = true;
+    } else {
+        take_page(space, span, page, &held.prefix);
+    }
+    if next.is_none() && std::mem::take(&mut held.has_skipped_pages) {
+        rare!("load runs again after a comparison");
+        next = Some(held.prefix.clone());
+    }
+    held.load_from = next;
 }
 
 /// Replaces the keys of `span` with those of the page. Watchers are notified only of differences.

@@ -56,6 +56,10 @@ pub trait SiteView {
     /// commands must change the state exactly as they do there.
     fn has_recovery_rules(&self) -> bool;
 
+    /// Whether the cluster has feature level 8. Below it, commands must change the state exactly as
+    /// they do in release 0.5.0.
+    fn has_standing_grants(&self) -> bool;
+
     /// Reports a row that does not decode.
     fn report_damage(&self, key: &[u8]);
 
@@ -92,6 +96,9 @@ pub trait SiteSpace: SiteView {
 
     /// Whether the cluster is out of space.
     fn is_full(&self) -> bool;
+
+    /// Whether the prefixes' quotas would admit these changes of distinct keys from a client.
+    fn fits_quotas(&mut self, writes: &[KeyWrite]) -> bool;
 }
 
 /// A broken rule of the protocol, which the explorer must detect.
@@ -123,6 +130,16 @@ pub enum SiteBug {
     OverwritesKeptKeys,
     /// A parent that runs on an old copy of its state does not notice.
     MissesRollback,
+    /// The end of a term deletes the grant.
+    ForgetsLapsedGrant,
+    /// A lapsed grant resumes although the parent has written its prefix.
+    ResumesOverParent,
+    /// A prefix opens although it has stranded writes.
+    OpensOverStranded,
+    /// No quota judges a forwarded write.
+    ForwardsPastQuota,
+    /// A site takes all changes of its caches.
+    CacheFillsSite,
 }
 
 impl SiteBug {

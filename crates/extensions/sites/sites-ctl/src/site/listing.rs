@@ -53,14 +53,6 @@ fn heard(ago_ms: Option<u64>) -> String {
     ago_ms.map_or("never heard".to_owned(), |ms| format!("heard {}s ago", ms / 1000))
 }
 
-fn state(grant: &PrefixGrant) -> &'static str {
-    match (grant.is_releasing, grant.is_loaded) {
-        (true, _) => "releasing",
-        (false, true) => "active",
-        (false, false) => "loading",
-    }
-}
-
 pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
     if let Some(link) = reply.link.as_ref().filter(|_| reply.sites.is_empty()) {
         let name = text(link.name.as_bytes());
@@ -72,7 +64,7 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
     let row = |site: &SiteRecord| {
         let granted = reply.grants.iter().filter(|grant| grant.site == site.name);
         let granted = granted
-            .map(|it| format!("owns {} ({}, epoch {})", text(&it.prefix), state(it), it.epoch));
+            .map(|it| format!("owns {} ({}, epoch {})", text(&it.prefix), it.state(), it.epoch));
         let shared = site.shares.iter().map(|share| {
             format!(
                 "caches {}{}",
@@ -110,7 +102,7 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
             "site": grant.site,
             "epoch": grant.epoch,
             "term_ms": grant.term_ms,
-            "state": state(grant),
+            "state": grant.state(),
         })
     };
     Ok(Listing {
@@ -160,6 +152,8 @@ pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
         let until_ms =
             link.renewed_ms.saturating_add(held.term_ms.saturating_sub(margin_ms(held.term_ms)));
         match held {
+            PrefixHolding { is_contested: true, .. } => "contested",
+            _ if !held.withheld_for.is_empty() => "withheld",
             PrefixHolding { load_from: Some(_), .. } => "loading",
             PrefixHolding { is_owned: false, .. } => "cached",
             PrefixHolding { released_at: Some(_), .. } => "released",

@@ -107,7 +107,7 @@ pub(crate) enum SiteVerb {
         /// Also overwrite newer data
         #[arg(long)]
         overwrite: bool,
-        /// If the site owns the prefix, revoke it first and grant it again afterwards
+        /// If the site serves the prefix, revoke it first and grant it again afterwards
         #[arg(long)]
         regrant: bool,
     },
@@ -174,7 +174,7 @@ pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliErro
             };
             if kept > 0 {
                 output::complain(format_args!(
-                    "--overwrite recovers keys that have changed, and --regrant those that this site owns"
+                    "--overwrite recovers keys that have changed, and --regrant those that this site serves"
                 ));
             }
             let text = "kept, since they have changed or a site owns them";
@@ -194,7 +194,8 @@ pub async fn admin(session: &Session, request: AdminRequest) -> Result<AdminRepl
     Ok(session.start(Call::new(ADMIN_PATH, &request).bulk()).await?)
 }
 
-/// Grants a prefix. With `waits`, returns when the site serves it.
+/// Grants a prefix. With `waits`, returns when the site serves it, or when only stranded writes
+/// keep it from that.
 pub async fn grant(
     session: &Session,
     prefix: Bytes,
@@ -206,8 +207,22 @@ pub async fn grant(
     let term_ms = u64::try_from(term.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
     let order = GrantOrder { prefix: prefix.clone(), site: site.to_owned(), term_ms };
     admin(session, AdminRequest::order(SiteChange::Grant(order))).await?;
-    let serves = |grant: &PrefixGrant| grant.site == site && grant.is_loaded && !grant.is_releasing;
-    if waits { wait(session, &prefix, |grant| grant.is_some_and(serves)).await } else { Ok(()) }
+    if !waits {
+        return Ok(());
+    }
+    let is_ready = |grant: &PrefixGrant| {
+        let is_running = grant.site == site && !grant.is_releasing && !grant.is_lapsed;
+        is_running && (grant.is_loaded || !grant.withheld_for.is_empty())
+    };
+    let grant = wait(session, &prefix, |grant| grant.is_some_and(is_ready)).await?;
+    if let Some(other) = grant.map(|it| it.withheld_for).filter(|it| !it.is_empty()) {
+        output::complain(format_args!(
+            "site {site} does not serve {} until the stranded writes of site {other} under it are \
+             recovered or discarded: see `quorate ctl site stranded {other}`",
+            shown(&prefix)
+        ));
+    }
+    Ok(())
 }
 
 /// Revokes a prefix. With `waits`, returns when the parent owns it.
@@ -219,20 +234,20 @@ pub async fn revoke(
 ) -> Result<(), CliError> {
     let order = PrefixOrder { prefix: prefix.clone(), is_forced, ..PrefixOrder::default() };
     admin(session, AdminRequest::order(SiteChange::Revoke(order))).await?;
-    if waits { wait(session, &prefix, |grant| grant.is_none()).await } else { Ok(()) }
+    if waits { wait(session, &prefix, |grant| grant.is_none()).await.map(drop) } else { Ok(()) }
 }
 
 async fn wait(
     session: &Session,
     prefix: &Bytes,
     is_done: impl Fn(Option<&PrefixGrant>) -> bool,
-) -> Result<(), CliError> {
+) -> Result<Option<PrefixGrant>, CliError> {
     let deadline = tokio::time::Instant::now() + session.global.command_timeout;
     loop {
         let grants = admin(session, AdminRequest::status()).await?.grants;
         let grant = grants.iter().find(|grant| grant.prefix == prefix);
         if is_done(grant) {
-            return Ok(());
+            return Ok(grant.cloned());
         }
         if tokio::time::Instant::now() >= deadline {
             let prefix = shown(prefix);
@@ -265,7 +280,8 @@ async fn list_writes(session: &Session, about: PrefixOrder) -> Result<(), CliErr
     session.show(&listing::writes(&writes))
 }
 
-/// Revokes the site's prefixes that have stranded writes, recovers those, and grants them again.
+/// Revokes the prefixes that the site serves and that have stranded writes, and recovers those. Then
+/// it grants them again, and the contested ones too.
 async fn recover_between_grants(
     session: &Session,
     order: PrefixOrder,
@@ -283,8 +299,12 @@ async fn recover_between_grants(
             }
             let listing = Some(WriteListing { site: site.clone(), prefix, from: Bytes::new() });
             let listed = admin(session, AdminRequest { command: None, listing }).await?.listed;
-            if listed.is_some_and(|listed| !listed.writes.is_empty()) {
-                taken.push(grant.clone());
+            if listed.is_none_or(|listed| listed.writes.is_empty()) {
+                continue;
+            }
+            taken.push(grant.clone());
+            // A recovery writes these itself, and the parent's clients do not get in between.
+            if !grant.is_closed && !grant.is_lapsed {
                 revoke(session, grant.prefix, false, true).await?;
             }
         }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{announce, deletions, grants_in, known_site, next_id, roster, save_site};
+use super::{announce, deletions, grants_in, known_site, lapses, next_id, roster, save_site};
 use crate::{
-    ChangeBatch, Forwarded, KeyWrite, PrefixOrder, PrefixShare, SiteOutcome, SiteSpace, SiteSpan,
-    SiteView,
+    ChangeBatch, Forwarded, KeyWrite, PrefixOrder, PrefixShare, SiteBug, SiteOutcome, SiteSpace,
+    SiteSpan, SiteView,
     record::{FEED, FEED_BATCH, Feed},
     shown,
     space::{load, load_from, overlapping, row_key, save},
@@ -88,9 +88,11 @@ pub(super) fn write(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
     append(space, writes);
 }
 
-/// Adds a revision's changes to the feeds of their keys, and notes its deletions.
+/// Adds a revision's changes to the feeds of their keys, and notes them for grants that have
+/// ended or lapsed.
 pub(crate) fn append(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
     deletions::note(space, &writes);
+    lapses::note(space, &writes);
     let mut touched: BTreeMap<Bytes, (Feed, Vec<KeyWrite>)> = BTreeMap::new();
     for write in writes {
         if let Some(feed) = overlapping::<Feed>(space, FEED, &SiteSpan::key(&write.key)).pop() {
@@ -163,7 +165,12 @@ pub(crate) fn forward(
         return Ok(before);
     }
     if space.is_full() && request.writes.iter().any(|write| !write.is_delete) {
-        return Err("the parent is out of space".to_owned());
+        return Ok(SiteOutcome::parent_is_full());
+    }
+    // Unlike a backlog, these writes are not acknowledged yet.
+    let is_judged = space.has_standing_grants() && !SiteBug::ForwardsPastQuota.is_in(space);
+    if is_judged && !space.fits_quotas(&request.writes) {
+        return Ok(SiteOutcome::over_quota());
     }
     write(space, request.writes.clone());
     let position = get(space, &request.prefix).map_or(0, |feed| feed.last);

@@ -1,9 +1,11 @@
-//! Prefix ownership: how a grant begins, and the three ways in which it ends.
+//! Prefix ownership: how a grant begins, and how it ends.
 
 use bytes::Bytes;
 use quorate_probe::rare;
 
-use super::{announce, change_site, deletions, grants_in, known_site, next_id, roster, site};
+use super::{
+    announce, change_site, deletions, known_site, lapses, next_id, orders_in, roster, site,
+};
 use crate::{
     EndedGrant, GrantOrder, LapsedGrants, PrefixGrant, PrefixOrder, SiteBug, SiteSpace, SiteSpan,
     SiteView,
@@ -31,16 +33,25 @@ pub(crate) fn grant(
     if (1..TERM_MS_MIN).contains(term_ms) {
         return Err(format!("a term is at least {TERM_MS_MIN} ms, or 0 for none"));
     }
-    match grants_in(space, &SiteSpan::prefix(prefix)).into_iter().next() {
-        // A lease is a cluster's own, so its keys would never expire at the new owner.
-        None if space.has_leased_keys(prefix) => {
-            return Err(format!("keys under {} have leases, which cannot move", shown(prefix)));
-        }
+    let old = orders_in(space, &SiteSpan::prefix(prefix)).into_iter().next();
+    // A lease is a cluster's own, so its keys would never expire at the new owner.
+    if old.as_ref().is_none_or(|old| old.is_lapsed) && space.has_leased_keys(prefix) {
+        return Err(format!("keys under {} have leases, which cannot move", shown(prefix)));
+    }
+    match old {
         None => issue(space, order, now_ms),
         Some(old) if old.prefix != prefix => {
             let prefix = shown(prefix);
             let other = shown(&old.prefix);
-            return Err(format!("{prefix} overlaps {other}, which site {} owns", old.site));
+            let site = old.site;
+            return Err(format!(
+                "{prefix} overlaps {other}, which site {site} owns: revoke it first"
+            ));
+        }
+        // The site has stopped serving, so there is nothing to wait for.
+        Some(old) if old.is_contested || (old.is_lapsed && old.site != *site) => {
+            ask_back(space, old, site, *term_ms);
+            end(space, prefix, false, now_ms);
         }
         Some(old) if old.site == *site && old.term_ms == *term_ms && !old.is_releasing => {}
         Some(old) if SiteBug::GrantsOverOwner.is_in(space) => {
@@ -62,8 +73,9 @@ pub(crate) fn revoke(
     let Some(grant) = get(space, prefix) else {
         return Err(format!("{} is not granted to a site", shown(prefix)));
     };
+    let ends_now = order.is_forced || grant.is_lapsed;
     ask_back(space, grant, "", 0);
-    if order.is_forced {
+    if ends_now {
         end(space, prefix, false, now_ms);
     }
     Ok(())
@@ -76,7 +88,7 @@ pub fn has_expired_grants(view: &dyn SiteView, now_ms: u64) -> bool {
 
 pub(crate) fn expire(space: &mut dyn SiteSpace, now_ms: u64) {
     for grant in expired(space, now_ms) {
-        end(space, &grant.prefix, false, now_ms);
+        lapses::begin(space, &grant.prefix, now_ms);
     }
 }
 
@@ -85,7 +97,7 @@ pub(crate) fn lapse(space: &mut dyn SiteSpace, lapsed: &LapsedGrants, now_ms: u6
         let grant = get(space, &silent.prefix).filter(|grant| grant.epoch == silent.epoch);
         let owner = grant.and_then(|grant| site(space, &grant.site));
         if owner.is_some_and(|site| site.renewals == silent.renewals) {
-            end(space, &silent.prefix, false, now_ms);
+            lapses::begin(space, &silent.prefix, now_ms);
         }
     }
 }
@@ -95,7 +107,7 @@ pub(super) fn expired(view: &dyn SiteView, now_ms: u64) -> Vec<PrefixGrant> {
     grants.retain(|grant| {
         let owner = site(view, &grant.site).filter(|_| !SiteBug::IgnoresRenewals.is_in(view));
         let since_ms = owner.map_or(0, |site| site.renewed_ms).max(grant.granted_ms);
-        grant.term_ms > 0 && now_ms.saturating_sub(since_ms) >= grant.term_ms
+        !grant.is_lapsed && grant.term_ms > 0 && now_ms.saturating_sub(since_ms) >= grant.term_ms
     });
     grants
 }
@@ -120,20 +132,12 @@ fn ask_back(space: &mut dyn SiteSpace, mut grant: PrefixGrant, successor: &str, 
 /// Ends a grant, and issues its successor's. Without a handover the site may have writes left.
 pub(super) fn end(space: &mut dyn SiteSpace, prefix: &Bytes, is_handed_over: bool, now_ms: u64) {
     let Some(grant) = get(space, prefix) else { return };
-    let ended = EndedGrant { epoch: grant.epoch, revision: space.revision() };
     space.delete_row(&row_key(GRANT, &[prefix]));
-    if !is_handed_over && space.has_recovery_rules() {
-        deletions::track(space, prefix);
+    // A lapse has noted the revision since which the site has been without the prefix.
+    if !is_handed_over && !grant.is_lapsed {
+        note_loss(space, &grant);
     }
-    let ended_max = space.limits().ended_grants;
-    change_site(space, &grant.site, |site| {
-        site.granted.retain(|it| it != prefix);
-        if !is_handed_over {
-            site.ended.insert(0, ended);
-            rare!("ended grant is forgotten", site.ended.len() > ended_max);
-            site.ended.truncate(ended_max);
-        }
-    });
+    change_site(space, &grant.site, |site| site.granted.retain(|it| it != prefix));
     announce(space, |_| ());
     if !grant.successor.is_empty() {
         let prefix = prefix.clone();
@@ -141,6 +145,20 @@ pub(super) fn end(space: &mut dyn SiteSpace, prefix: &Bytes, is_handed_over: boo
         issue(space, &GrantOrder { prefix, site: grant.successor, term_ms }, now_ms);
     }
     roster::forget_counts(space, &grant.site, prefix);
+}
+
+/// Records that a site has lost a prefix without a handover, for the recovery of its writes.
+pub(super) fn note_loss(space: &mut dyn SiteSpace, grant: &PrefixGrant) {
+    let ended = EndedGrant { epoch: grant.epoch, revision: space.revision() };
+    if space.has_recovery_rules() {
+        deletions::track(space, &grant.prefix);
+    }
+    let ended_max = space.limits().ended_grants;
+    change_site(space, &grant.site, |site| {
+        site.ended.insert(0, ended);
+        rare!("ended grant is forgotten", site.ended.len() > ended_max);
+        site.ended.truncate(ended_max);
+    });
 }
 
 fn issue(space: &mut dyn SiteSpace, order: &GrantOrder, now_ms: u64) {
@@ -151,5 +169,7 @@ fn issue(space: &mut dyn SiteSpace, order: &GrantOrder, now_ms: u64) {
     });
     let epoch = next_id(space);
     let granted_ms = now_ms;
-    put(space, &PrefixGrant { prefix, site, epoch, term_ms, granted_ms, ..Default::default() });
+    let is_closed = space.has_standing_grants();
+    let grant = PrefixGrant { prefix, site, epoch, term_ms, granted_ms, ..Default::default() };
+    put(space, &PrefixGrant { is_closed, ..grant });
 }

@@ -1,11 +1,13 @@
-//! The parent: its sites (`roster`), prefix ownership (`grants`), the sites' writes (`stream`,
-//! `stranded`, `deletions`), their caches (`feeds`) and their silence (`silence`).
+//! The parent: its sites (`roster`), prefix ownership (`grants`, `lapses`, `opening`), the sites'
+//! writes (`stream`, `stranded`, `deletions`), their caches (`feeds`) and their silence (`silence`).
 //!
 //! A site's request touches only that site's rows, so the cost of many sites adds up and no more.
 
 mod deletions;
 pub(crate) mod feeds;
 pub(crate) mod grants;
+mod lapses;
+mod opening;
 pub(crate) mod roster;
 mod silence;
 pub(crate) mod stranded;
@@ -29,15 +31,22 @@ pub fn site(view: &dyn SiteView, name: &str) -> Option<SiteRecord> {
     load(view, &row_key(SITE, &[name.as_bytes()]))
 }
 
-/// The grants that overlap `span`.
+/// The grants by which sites own keys of `span`.
 pub fn grants_in(view: &dyn SiteView, span: &SiteSpan) -> Vec<PrefixGrant> {
+    let mut grants = orders_in(view, span);
+    grants.retain(|grant| !grant.is_lapsed);
+    grants
+}
+
+/// The grants that overlap `span`, with the lapsed ones.
+fn orders_in(view: &dyn SiteView, span: &SiteSpan) -> Vec<PrefixGrant> {
     overlapping(view, GRANT, span)
 }
 
 /// The granted or shared prefix that has `key`; the granted one if there are both.
 pub fn prefix_of(view: &dyn SiteView, key: &bytes::Bytes) -> Option<bytes::Bytes> {
     let span = SiteSpan::key(key);
-    let granted = grants_in(view, &span).pop().map(|grant| grant.prefix);
+    let granted = orders_in(view, &span).pop().map(|grant| grant.prefix);
     granted.or_else(|| overlapping::<Feed>(view, FEED, &span).pop().map(|feed| feed.prefix))
 }
 

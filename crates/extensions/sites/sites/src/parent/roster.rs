@@ -43,7 +43,8 @@ pub(crate) fn remove(
     if stranded::has_any(space, name) {
         return Err(format!("site {name} has stranded writes: recover or discard them first"));
     }
-    if let Some(prefix) = record.granted.first().filter(|_| !order.is_forced) {
+    let is_running = |prefix: &&Bytes| grants::get(space, prefix).is_some_and(|it| !it.is_lapsed);
+    if let Some(prefix) = record.granted.iter().find(is_running).filter(|_| !order.is_forced) {
         return Err(format!("site {name} owns {}: revoke it first, or use --force", shown(prefix)));
     }
     for prefix in &record.promised {

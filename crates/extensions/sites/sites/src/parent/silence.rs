@@ -68,7 +68,7 @@ impl SilenceWatch {
         let (grant, since_ms) = self.grants.get(&epoch)?;
         let ((renewals, _), _) = *self.sites.get(&grant.site)?;
         let silent_ms = self.silent_ms(&grant.site).min(self.seen_ms.saturating_sub(*since_ms));
-        (grant.term_ms > 0 && silent_ms >= grant.term_ms).then(|| SilentGrant {
+        (!grant.is_lapsed && grant.term_ms > 0 && silent_ms >= grant.term_ms).then(|| SilentGrant {
             prefix: grant.prefix.clone(),
             epoch,
             renewals,

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use quorate_probe::rare;
 
-use super::{deletions, feeds, grants_in, known_site, save_site};
+use super::{deletions, feeds, grants_in, known_site, opening, save_site};
 use crate::{
-    KeyWrite, ListedWrites, PrefixOrder, SiteOutcome, SiteRecord, SiteSpace, SiteSpan, SiteView,
-    WriteListing,
+    KeyWrite, ListedWrites, PrefixOrder, SiteBug, SiteOutcome, SiteRecord, SiteSpace, SiteSpan,
+    SiteView, WriteListing,
     record::STRANDED,
     space::{decode, load_from, row_key, save},
 };
@@ -51,6 +51,37 @@ pub(super) fn is_repeated(view: &dyn SiteView, site: &str, write: &KeyWrite) -> 
 
 pub(super) fn has_any(view: &dyn SiteView, site: &str) -> bool {
     super::site(view, site).is_some_and(|site| site.stranded_writes > 0)
+}
+
+/// The first row from `from` on that begins with `prefix`.
+fn first_row(view: &dyn SiteView, prefix: &[u8], from: &[u8]) -> Option<Vec<u8>> {
+    let mut first = None;
+    view.rows(from, false, &mut |row, _| {
+        first = row.starts_with(prefix).then(|| row.to_vec());
+        false
+    });
+    first
+}
+
+/// Whether a site has stranded writes under `prefix`.
+pub(super) fn has_under(view: &dyn SiteView, site: &str, prefix: &[u8]) -> bool {
+    let rows = rows_of(site, prefix);
+    first_row(view, &rows, &rows).is_some() && !SiteBug::OpensOverStranded.is_in(view)
+}
+
+/// The first site that has stranded writes under `prefix`. It reads two rows for each site that has
+/// any.
+pub(super) fn first_site_under(view: &dyn SiteView, prefix: &[u8]) -> Option<String> {
+    let mut from = vec![STRANDED];
+    loop {
+        let row = first_row(view, &[STRANDED], &from)?;
+        let name = row.get(1..)?.split(|byte| *byte == 0).next()?;
+        let site = String::from_utf8_lossy(name);
+        if has_under(view, &site, prefix) {
+            return Some(site.into_owned());
+        }
+        from = row_key(STRANDED, &[name, &[1]]);
+    }
 }
 
 fn part(
@@ -121,12 +152,13 @@ pub(crate) fn resolve(
             site.stranded_bytes = site.stranded_bytes.saturating_sub(write.bytes() as u64);
         }
     }
+    opening::restart_loads(space, &recovered);
     feeds::write(space, recovered);
     save_site(space, &site);
     Ok(outcome)
 }
 
-/// Whether the parent owns the key, and has not changed it since the write's grant ended.
+/// Whether no site serves the key, and it has not changed since the write's grant ended.
 fn may_recover(
     space: &dyn SiteSpace,
     site: &SiteRecord,
@@ -135,7 +167,7 @@ fn may_recover(
 ) -> bool {
     let ended = site.ended.iter().find(|ended| ended.epoch == write.epoch);
     let revision = ended.map_or(0, |it| it.revision);
-    grants_in(space, &SiteSpan::key(&write.key)).is_empty()
+    grants_in(space, &SiteSpan::key(&write.key)).iter().all(|grant| grant.is_closed)
         && (overwrites
             || !space.may_have_changed(&write.key, revision)
             || deletions::is_absent_since(space, &write.key, revision))

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_probe::rare;
 
-use super::{feeds, grants, grants_in, lag_ms, roster, save_site, site, stranded};
+use super::{feeds, grants, grants_in, lag_ms, lapses, opening, roster, save_site, site, stranded};
 use crate::{
     ChangeBatch, KeyWrite, LoadPage, PrefixHolding, PrefixOffer, SiteBug, SiteRecord, SiteSpace,
     SiteSpan, SiteView, SyncReply, SyncRequest, prefix_end, term::CLOCK_SKEW_MS,
@@ -28,6 +28,8 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
         rare!("request is of another incarnation");
         return;
     }
+    // Before the batches, which a lapsed grant would strand. A resumed grant needs a new term.
+    let renews = lapses::resume(space, &mut site) || request.renews;
     let mut left = (request.backlog_writes, request.backlog_bytes);
     for batch in &request.batches {
         let is_next = site.delivered.behind(&batch.writes) == batch.mark
@@ -38,7 +40,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
             left.1 = left.1.saturating_add(batch.bytes());
         }
     }
-    if request.renews && space.has_recovery_rules() {
+    if renews && space.has_recovery_rules() {
         site.renewals += 1;
         // Times from a clock that was ahead would stay until real time has caught up.
         for ms in [&mut site.renewed_ms, &mut site.complete_ms] {
@@ -47,7 +49,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
             }
         }
     }
-    if request.renews {
+    if renews {
         site.renewed_ms = site.renewed_ms.max(now_ms);
     }
     if site.delivered == request.last {
@@ -56,7 +58,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
     (site.backlog_writes, site.backlog_bytes) = left;
     save_site(space, &site);
     for held in request.holdings.iter().filter(|held| held.is_owned) {
-        take_holding(space, &site, held, now_ms);
+        take_holding(space, &site, request, held, now_ms);
     }
 }
 
@@ -70,7 +72,7 @@ fn take_batch(
     let is_orphan = batch.mark.seq <= site.orphans_until;
     let is_granted = |write: &KeyWrite| {
         let grant = grants_in(space, &SiteSpan::key(&write.key)).pop();
-        grant.is_some_and(|grant| grant.site == site.name && grant.epoch == write.epoch)
+        grant.is_some_and(|it| it.site == site.name && it.epoch == write.epoch && !it.is_closed)
     };
     let (live, ended): (Vec<_>, Vec<_>) = batch.writes.iter().cloned().partition(|write| {
         (!is_orphan && is_granted(write)) || SiteBug::AppliesOldEpoch.is_in(space)
@@ -89,6 +91,9 @@ fn take_batch(
         for write in ended {
             // A key that the site sets aside may have come in its backlog already.
             let is_set_aside = write.epoch == 0 && space.has_recovery_rules();
+            if is_set_aside && space.has_standing_grants() {
+                opening::close(space, &site.name, &write.key);
+            }
             if is_set_aside && stranded::is_repeated(space, &site.name, &write) {
                 rare!("kept key is stranded already");
                 continue;
@@ -101,16 +106,32 @@ fn take_batch(
     true
 }
 
-fn take_holding(space: &mut dyn SiteSpace, site: &SiteRecord, held: &PrefixHolding, now_ms: u64) {
+fn take_holding(
+    space: &mut dyn SiteSpace,
+    site: &SiteRecord,
+    request: &SyncRequest,
+    held: &PrefixHolding,
+    now_ms: u64,
+) {
     let Some(mut grant) = grants::get(space, &held.prefix) else { return };
     if grant.epoch != held.id || grant.site != site.name {
         rare!("late holding names an earlier grant");
+        return;
+    }
+    // The site's writes are stranded, so its release would hand over less than it has written.
+    if grant.is_contested {
         return;
     }
     let has_all = |seq| site.delivered.seq >= seq || SiteBug::ReleaseBeforeDelivery.is_in(space);
     rare!("release arrives before its writes", held.released_at.is_some_and(|seq| !has_all(seq)));
     if grant.is_releasing && held.released_at.is_some_and(has_all) {
         grants::end(space, &grant.prefix, true, now_ms);
+    } else if grant.is_closed {
+        let is_loaded =
+            held.load_from.as_ref().is_some_and(|it| opening::is_at_end(&grant.prefix, it));
+        if is_loaded && opening::is_delivered(site, request, held) {
+            opening::try_open(space, grant);
+        }
     } else if held.load_from.is_none() && !grant.is_loaded {
         grant.is_loaded = true;
         grants::put(space, &grant);
@@ -157,14 +178,15 @@ pub fn answer(
         parent_ms: now_ms,
         backlog_bytes_max: site.backlog_bytes_max,
         renewals: site.renewals,
+        has_standing_grants: view.has_standing_grants(),
+        stranded_writes: site.stranded_writes,
         is_bound: site.incarnation != 0 && site.nonce == request.nonce,
         ..SyncReply::default()
     };
     if reply.is_bound {
         let mut room = Some(bytes_max.min(view.limits().batch_bytes));
         for prefix in roster::prefixes(&site) {
-            let held = request.holdings.iter().find(|held| held.prefix == prefix);
-            reply.offers.extend(offer(view, &site, prefix, held, now_ms, &mut room));
+            reply.offers.extend(offer(view, &site, request, prefix, now_ms, &mut room));
         }
     }
     reply
@@ -174,18 +196,26 @@ pub fn answer(
 fn offer(
     view: &dyn SiteView,
     site: &SiteRecord,
+    request: &SyncRequest,
     prefix: &Bytes,
-    held: Option<&PrefixHolding>,
     now_ms: u64,
     room: &mut Option<usize>,
 ) -> Option<PrefixOffer> {
     let mut offer = PrefixOffer { prefix: prefix.clone(), ..PrefixOffer::default() };
-    let mut is_current = true;
-    let mut resumed = held;
+    let mut may_load;
+    let mut is_closed = false;
+    let mut resumed = request.holdings.iter().find(|held| held.prefix == prefix);
     if let Some(grant) = grants::get(view, prefix).filter(|grant| grant.site == site.name) {
-        resumed = resumed.filter(|held| held.id == grant.epoch);
+        is_closed = grant.is_closed || grant.is_contested;
+        // A site renews all its grants at once. A load keeps it from serving this one, and leaves
+        // it its keys.
+        let may_go_on = |held: &PrefixHolding| !is_closed || held.load_from.is_some();
+        resumed = resumed.filter(|held| held.id == grant.epoch && may_go_on(held));
+        may_load = !grant.is_contested;
+        offer.is_contested = grant.is_contested;
+        offer.withheld_for = grant.withheld_for;
         (offer.id, offer.is_owned, offer.term_ms) = (grant.epoch, true, grant.term_ms);
-        offer.is_releasing = grant.is_releasing;
+        offer.is_releasing = grant.is_releasing && !grant.is_contested;
     } else {
         offer.is_writable = site.shares.iter().find(|share| share.prefix == prefix)?.is_writable;
         let feed = feeds::get(view, prefix)?;
@@ -196,26 +226,42 @@ fn offer(
         );
         resumed = resumed.filter(|held| held.id == feed.id && is_kept(held.position));
         (offer.id, offer.position) = (feed.id, resumed.map_or(feed.last, |held| held.position));
-        if let Some(bytes_max) = room.filter(|_| offer.position < feed.last) {
+        may_load = !request.paused_feeds.contains(&feed.id);
+        if let Some(bytes_max) = room.filter(|_| may_load && offer.position < feed.last) {
             offer.batches = feeds::read(view, &feed, offer.position, bytes_max);
             offer.position += offer.batches.len() as u64;
             spend(room, offer.batches.iter().flat_map(|batch| &batch.writes));
         }
-        is_current = offer.position == feed.last;
+        let is_current = offer.position == feed.last;
+        may_load &= is_current;
         let owners = grants_in(view, &SiteSpan::prefix(prefix));
         let behind_ms = owners.iter().map(|grant| lag_ms(view, grant, now_ms)).max();
         offer.behind_ms = is_current.then_some(behind_ms.unwrap_or(0));
     }
     offer.restarts = resumed.is_none();
     let load_from = resumed.map_or(Some(prefix), |held| held.load_from.as_ref());
+    let Some(from) = load_from.filter(|_| may_load) else { return Some(offer) };
+    let mut last_next = None;
+    if view.has_standing_grants() {
+        if stranded::has_under(view, &site.name, prefix) {
+            offer.withheld_for.clone_from(&site.name);
+        }
+        let is_delivered = resumed.is_some_and(|held| opening::is_delivered(site, request, held));
+        if !opening::is_at_end(prefix, from) {
+            last_next = prefix_end(prefix);
+        } else if is_closed || !is_delivered || !offer.withheld_for.is_empty() {
+            return Some(offer);
+        } else if !from.starts_with(prefix) {
+            return Some(PrefixOffer { page: Some(LoadPage::default()), ..offer });
+        }
+    }
     // The site names the key, so it must not lead out of the prefix.
-    let load_from = load_from.filter(|from| is_current && from.starts_with(prefix));
-    if let Some((from, bytes_max)) = load_from.zip(*room) {
+    if let Some(bytes_max) = room.filter(|_| from.starts_with(prefix)) {
         let span = SiteSpan { start: from.clone(), end: prefix_end(prefix) };
         let (pairs, has_more) = view.pairs(&span, bytes_max);
         let next = pairs.last().filter(|_| has_more).and_then(|last| SiteSpan::key(&last.key).end);
         spend(room, pairs.iter());
-        offer.page = Some(LoadPage { pairs, next });
+        offer.page = Some(LoadPage { pairs, next: next.or(last_next) });
     }
     Some(offer)
 }
