@@ -13,7 +13,7 @@ use quorate_sites::{
     Absorption, GrantOrder, KeyLocation, KeyWrite, LINK_BATCH_BYTES, ListedWrites, PrefixOrder,
     RowVisitor, SiteBug, SiteChange, SiteCommand, SiteEnrolment, SiteLimits, SiteOutcome,
     SiteRefusal, SiteSpace, SiteSpan, SiteView, SyncReply, SyncRequest, WriteListing, apply,
-    capture, check_write, locate, parent, site,
+    capture, check_write, locate, parent, room::put_bytes, site,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -30,6 +30,12 @@ pub(crate) struct Cluster {
     pub(crate) compacted: i64,
     /// Whether the cluster is below feature level 5.
     pub(crate) has_old_rules: bool,
+    /// Whether the cluster is below feature level 8.
+    pub(crate) is_below_level_8: bool,
+    /// A tenant's prefix, and the most keys that it may have.
+    pub(crate) quota: Option<(&'static str, usize)>,
+    /// The bytes of the versions that were replaced since the last compaction.
+    pub(crate) history_bytes: u64,
     /// Whether the NOSPACE alarm is raised.
     pub(crate) is_full: bool,
     /// The number of rows read or written.
@@ -130,6 +136,11 @@ impl Cluster {
         self.keys.get(key)?.0.clone()
     }
 
+    /// The number of keys with this prefix.
+    pub(crate) fn count(&self, prefix: &'static str) -> usize {
+        self.pairs(&SiteSpan::prefix(&prefix.into()), usize::MAX).0.len()
+    }
+
     /// The revision of the key's last change, whatever was compacted.
     pub(crate) fn changed_at(&self, key: &[u8]) -> i64 {
         self.keys.get(key).map_or(0, |(_, revision)| *revision)
@@ -220,6 +231,10 @@ impl SiteView for Cluster {
         !self.has_old_rules
     }
 
+    fn has_standing_grants(&self) -> bool {
+        !self.has_old_rules && !self.is_below_level_8
+    }
+
     #[expect(clippy::panic, reason = "memory is not damaged, so this is a bug")]
     fn report_damage(&self, key: &[u8]) {
         panic!("row {} does not decode", key.escape_ascii());
@@ -250,7 +265,9 @@ impl SiteSpace for Cluster {
         for write in writes {
             let value = (!write.is_delete).then(|| write.value.clone());
             self.puts.extend(value.clone());
-            self.keys.insert(write.key.clone(), (value, self.revision));
+            let old = self.keys.insert(write.key.clone(), (value, self.revision));
+            let old = old.and_then(|(value, _)| Some(KeyWrite::put(write.key.clone(), value?)));
+            self.history_bytes += put_bytes(&old);
         }
     }
 
@@ -269,5 +286,12 @@ impl SiteSpace for Cluster {
 
     fn is_full(&self) -> bool {
         self.is_full
+    }
+
+    fn fits_quotas(&mut self, writes: &[KeyWrite]) -> bool {
+        let Some((prefix, keys_max)) = self.quota else { return true };
+        let mut changed = self.clone();
+        changed.write(writes);
+        changed.count(prefix) <= keys_max.max(self.count(prefix))
     }
 }

@@ -7,7 +7,7 @@
 //! | When | Check |
 //! |---|---|
 //! | at a write, without force | the owner had the key's last value |
-//! | at a recovery | only named keys change, to their last write; none that has changed or is granted |
+//! | at a recovery | only named keys change, to their last write; none that has changed or is served |
 //! | at a recovery, and at the end | the counts of the backlog and of stranded writes are exact |
 //! | at the end | each put is at the parent, stranded or given up by an order, exactly once |
 //! | at the end | each site has the parent's keys under its prefixes, and no others |
@@ -106,7 +106,11 @@ pub(crate) fn run(plan: Plan) -> Result<usize, Failure> {
     Ok(world.puts.len())
 }
 
-fn require(holds: bool, check: &str, detail: impl std::fmt::Debug) -> Result<(), Failure> {
+pub(crate) fn require(
+    holds: bool,
+    check: &str,
+    detail: impl std::fmt::Debug,
+) -> Result<(), Failure> {
     if holds {
         Ok(())
     } else {
@@ -216,7 +220,8 @@ impl World {
             let [mut were, left] = stranded
                 .each_ref()
                 .map(|all| all.iter().filter(|it| it.key == key).collect::<Vec<_>>());
-            let is_owned = parent::grants_in(&before, &SiteSpan::key(&key)).is_empty();
+            let is_owned =
+                parent::grants_in(&before, &SiteSpan::key(&key)).iter().all(|it| it.is_closed);
             let may_go = key.starts_with(prefix.as_bytes()) && (is_owned || !recovers);
             let mut expected = before.get(&key);
             if were == left {
@@ -260,6 +265,16 @@ impl World {
         self.parent.is_full = false;
         self.parent.limits.batch_bytes = quorate_sites::LINK_BATCH_BYTES;
         self.limit_backlogs(u64::MAX);
+        self.exchange_all();
+        // Stranded writes keep their prefixes closed.
+        for name in NAMES.into_iter().filter(|_| self.uses_force) {
+            self.given_up.extend(self.parent.stranded(name).iter().filter_map(value_of));
+            self.parent.apply(1, SiteChange::Discard(about("", name)));
+        }
+        self.exchange_all();
+    }
+
+    fn exchange_all(&mut self) {
         for turn in 0..SETTLING_EXCHANGES {
             self.sites[turn % NAMES.len()].sync(&mut self.parent, 1);
         }

@@ -46,13 +46,29 @@ pub(crate) struct Scope {
     pub(crate) writes: u32,
     /// Clock steps of half a term each.
     pub(crate) ticks: u32,
+    /// Whether the clusters have feature level 8, at which a load takes one more request.
+    pub(crate) is_level_8: bool,
 }
 
-/// A first grant, a handover, and the end of a term.
-pub(crate) const SCOPES: [Scope; 3] = [
-    Scope { is_granted: false, orders: 1, requests: 2, repeats: 1, writes: 2, ticks: 0 },
-    Scope { is_granted: true, orders: 1, requests: 3, repeats: 1, writes: 2, ticks: 0 },
-    Scope { is_granted: true, orders: 1, requests: 2, repeats: 0, writes: 1, ticks: 2 },
+const FIRST_GRANT: Scope = Scope {
+    is_granted: false,
+    orders: 1,
+    requests: 2,
+    repeats: 1,
+    writes: 2,
+    ticks: 0,
+    is_level_8: false,
+};
+const HANDOVER: Scope = Scope { is_granted: true, requests: 3, ..FIRST_GRANT };
+const END_OF_TERM: Scope =
+    Scope { is_granted: true, repeats: 0, writes: 1, ticks: 2, ..FIRST_GRANT };
+
+pub(crate) const SCOPES: [Scope; 5] = [
+    Scope { requests: 3, repeats: 0, is_level_8: true, ..FIRST_GRANT },
+    Scope { writes: 2, is_level_8: true, ..END_OF_TERM },
+    FIRST_GRANT,
+    HANDOVER,
+    END_OF_TERM,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,8 +129,9 @@ pub(crate) fn explore(scope: Scope, bug: Option<Injected>) -> Result<usize, Stri
 
 /// The first violation that a bug causes.
 pub(crate) fn detect(bug: Injected) -> Option<String> {
-    let [first_grant, handover, term] = SCOPES;
-    [first_grant, term, handover].into_iter().find_map(|scope| explore(scope, Some(bug)).err())
+    [FIRST_GRANT, END_OF_TERM, HANDOVER]
+        .into_iter()
+        .find_map(|scope| explore(scope, Some(bug)).err())
 }
 
 #[expect(clippy::indexing_slicing, reason = "actions are made from the state that takes them")]
@@ -122,10 +139,13 @@ impl State {
     fn first(scope: Scope, bug: Option<Injected>) -> Self {
         let mut parent = Cluster::default();
         parent.bug = if let Some(Injected::Rule(bug)) = bug { Some(bug) } else { None };
-        let [mut a, b] = ["a", "b"].map(|name| Cluster::site_of(&mut parent, name, START_MS));
+        let [mut a, mut b] = ["a", "b"].map(|name| Cluster::site_of(&mut parent, name, START_MS));
+        for cluster in [&mut parent, &mut a, &mut b] {
+            cluster.is_below_level_8 = !scope.is_level_8;
+        }
         if scope.is_granted {
             parent.apply(START_MS, grant(PREFIX, "a", TERM_MS));
-            a.sync(&mut parent, START_MS);
+            (0..2).for_each(|_| a.sync(&mut parent, START_MS));
         } else {
             let _ = parent.change(KeyWrite::put("p/a", "the first page"), START_MS);
             parent.puts.clear();

@@ -3,12 +3,16 @@
 
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_kv::{
-    Command, Committed, Error, FEATURE_LEVEL_RECOVERY, Reply, RequestError, Store, StoreLimits,
+    Command, Committed, Error, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STANDING_GRANTS, Reply,
+    RequestError, Store, StoreLimits, auth::AuthChange,
 };
-use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
+use quorate_etcd_proto::{
+    etcdserverpb::{self as pb, request_op::Request},
+    inspect::Quota,
+};
 use quorate_sites::{
-    Absorption, LINK_BATCH_BYTES, RULES, ReadSites, SiteChange, SiteCommand, SiteEnrolment,
-    SiteOutcome, SiteRefusal, TRACKED_DELETIONS_MAX, parent, site,
+    Absorption, Forwarded, KeyWrite, LINK_BATCH_BYTES, RULES, ReadSites, SiteChange, SiteCommand,
+    SiteEnrolment, SiteOutcome, SiteRefusal, TRACKED_DELETIONS_MAX, fits_quotas, parent, site,
 };
 
 use crate::cluster::{about, grant, revoke};
@@ -208,4 +212,57 @@ fn only_a_command_that_the_rules_decode_enters_the_log() {
     for content in [&[0xff][..], &[0x08, 1]] {
         assert_eq!((RULES.version_of)(&Command::Sites(content.into()).encode()), None);
     }
+}
+
+#[test]
+fn quota_judges_forwarded_writes_in_the_log_from_level_8_on() {
+    for level in [FEATURE_LEVEL_STANDING_GRANTS - 1, FEATURE_LEVEL_STANDING_GRANTS] {
+        let (mut parent, mut site) = pair();
+        parent.run(&Command::RaiseLevel(level)).unwrap();
+        let quota = Quota { prefix: "c/".into(), keys_max: 1, ..Quota::default() };
+        parent.run(&AuthChange::QuotaSet(quota).into()).unwrap();
+        parent.order(SiteChange::Share(about("c/", "a")));
+        site.sync(&mut parent);
+        let feed = site.0.reader().sites(site::link).unwrap().unwrap().holdings[0].id;
+        // Whether the check before the log admits them, and whether the log does.
+        let mut forward = |writes: Vec<KeyWrite>| {
+            let fits = fits_quotas(&parent.0.reader(), &writes).unwrap();
+            let site = "a".into();
+            let request =
+                Forwarded { site, prefix: "c/".into(), feed, writes, ..Default::default() };
+            (fits, !parent.order(SiteChange::Forward(request)).is_out_of_space)
+        };
+        let [one, two] = ["c/1", "c/2"].map(|key| KeyWrite::put(key, "1"));
+        let is_judged = level == FEATURE_LEVEL_STANDING_GRANTS;
+        assert_eq!(forward(vec![one.clone(), two.clone()]), (false, !is_judged));
+        if is_judged {
+            assert_eq!(forward(vec![one.clone()]), (true, true));
+            assert_eq!(forward(vec![two.clone()]), (false, false));
+            assert_eq!(forward(vec![two, KeyWrite::delete(one.key)]), (true, true));
+        }
+    }
+}
+
+#[test]
+fn leased_write_contests_a_lapsed_grant_and_keeps_it_from_moving() {
+    let (mut parent, mut site) = pair();
+    for member in [&mut parent, &mut site] {
+        member.run(&Command::RaiseLevel(FEATURE_LEVEL_STANDING_GRANTS)).unwrap();
+    }
+    parent.order(grant("p/", "a", 10_000));
+    (0..6).for_each(|_| site.sync(&mut parent));
+    site.run(&put("p/4", 0)).unwrap();
+    parent.run(&SiteCommand::new(60_000, SiteChange::Expire(())).into()).unwrap();
+    let state = |parent: &Member| {
+        parent.0.reader().sites(|view| parent::status(view, 1).grants[0].state()).unwrap()
+    };
+    parent.run(&Command::DeleteRange(delete("p/absent", ""))).unwrap();
+    assert_eq!(state(&parent), "lapsed");
+    parent.run(&LEASE).unwrap();
+    parent.run(&put("p/lock", 1)).unwrap();
+    assert!(parent.order(grant("p/", "a", 0)).refusal.contains("have leases"));
+    parent.run(&LEASE_END).unwrap();
+    parent.compact_and_purge();
+    site.sync(&mut parent);
+    assert_eq!((state(&parent), site.keys().len()), ("contested", 4));
 }

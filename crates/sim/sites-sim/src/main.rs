@@ -5,8 +5,9 @@
 //! - `histories [SEEDS]`: clients at every consistency level, with cuts and handovers;
 //! - `restores [SEEDS]`: a parent that is restored or rolled back, and any orders afterwards;
 //! - `deliveries [SEEDS]`: every write's way to the parent, with late messages and full limits;
-//! - `campaign [SEEDS]`: those three, and the rare branches that none of them reached;
-//! - `replay`, `shrink`: run or shrink one seed of one of the three;
+//! - `operations [SEEDS]`: absences, restores, quotas and changed grants, and the findings' commands;
+//! - `campaign [SEEDS]`: those four, and the rare branches that none of them reached;
+//! - `replay`, `shrink`: run or shrink one seed of one of the four;
 //! - `scale [SITES]`: one parent with many sites.
 //!
 //! A cluster is a single state here, since Raft is simulated elsewhere. A lagging member is an
@@ -24,8 +25,13 @@ mod histories;
 mod key_space;
 #[cfg(test)]
 mod mishaps;
+mod operations;
 mod restores;
 mod scale;
+#[cfg(test)]
+mod space;
+#[cfg(test)]
+mod standing;
 #[cfg(test)]
 mod tests;
 
@@ -39,14 +45,16 @@ const USAGE: &str = "Usage: quorate-sites-sim <command>
   histories [SEEDS]  Check clients at every consistency level
   restores [SEEDS]   Check that a restored parent loses no value
   deliveries [SEEDS] Check that each write is delivered or stranded once
-  campaign [SEEDS]   Run those three, and list the rare branches that none reached
+  operations [SEEDS] Check an operator's acts, and that each prefix serves afterwards
+  campaign [SEEDS]   Run those four, and list the rare branches that none reached
                      All take --seeds N --first-seed N --threads N --also FILE
   replay histories   Run one seed: --seed N --downgrade LEVEL
                      Sizes: --steps N --cuts N --orders N --clients N
   replay restores    Run one seed: --seed N --mutant NAME
                      Sizes: --steps-before N --steps-after N --writes N
   replay deliveries  Run one seed: --seed N --steps N
-  shrink histories|restores|deliveries
+  replay operations  Run one seed: --seed N --mutant NAME --steps N
+  shrink histories|restores|deliveries|operations
                      Lower the sizes of a failing run, and print its replay command.
                      Options as for replay
   scale [SITES]      Measure one parent with many sites";
@@ -64,6 +72,9 @@ fn dispatch(words: &[&str]) -> Result<(), String> {
         ["histories", rest @ ..] => check_histories(&seeds(rest, 100)?),
         ["restores", rest @ ..] => check_restores(&seeds(rest, 10_000)?),
         ["deliveries", rest @ ..] => check_deliveries(&seeds(rest, 1_000)?),
+        ["operations", rest @ ..] => check_operations(&seeds(rest, 1_000)?),
+        ["replay", "operations", rest @ ..] => replay(&operations::Plan::parse(rest)?),
+        ["shrink", "operations", rest @ ..] => shrink(operations::Plan::parse(rest)?),
         ["campaign", rest @ ..] => campaign(&seeds(rest, 300)?),
         ["replay", "deliveries", rest @ ..] => replay(&deliveries::Plan::parse(rest)?),
         ["shrink", "deliveries", rest @ ..] => shrink(deliveries::Plan::parse(rest)?),
@@ -168,10 +179,20 @@ fn check_deliveries(seeds: &Seeds) -> Result<(), String> {
     Ok(())
 }
 
+fn check_operations(seeds: &Seeds) -> Result<(), String> {
+    let plan = |seed| operations::Plan::new(seed, None);
+    let mut remedies = 0;
+    check(seeds, plan, operations::run, |count| remedies += count)?;
+    let seeds = seeds.all().count();
+    println!("{seeds} runs of operations hold: {remedies} remedies were followed in the end");
+    Ok(())
+}
+
 fn campaign(seeds: &Seeds) -> Result<(), String> {
     check_histories(seeds)?;
     check_restores(seeds)?;
     check_deliveries(seeds)?;
+    check_operations(seeds)?;
     println!("{}", quorate_sim_marks::report(&["extensions/sites/sites"]));
     Ok(())
 }

@@ -76,7 +76,7 @@ fn grant_of_a_restored_parent_strands_what_it_replaces() {
         parent.has_old_rules = has_old_rules;
         let before = keys(&site);
         sync_repeatedly(&mut site, &mut parent);
-        assert_eq!(keys(&site), keys(&parent));
+        assert_eq!(keys(&site), if has_old_rules { keys(&parent) } else { before.clone() });
         assert_eq!(stranded(&parent)[..3], ["new", "", "sale"]);
         assert_eq!(stranded(&parent).len(), 3 + usize::from(has_old_rules));
         assert!(parent::status(&site, 1).kept.is_empty());
@@ -94,6 +94,8 @@ fn site_below_level_5_withholds_the_load_until_it_can_strand() {
     site.has_old_rules = false;
     sync_repeatedly(&mut site, &mut parent);
     assert_eq!(stranded(&parent), ["new", "sale"]);
+    parent.apply(1, SiteChange::Discard(about("", "a")));
+    sync_repeatedly(&mut site, &mut parent);
     assert!(site.admit(&"p/k".into(), 1).is_ok());
 }
 
@@ -110,7 +112,7 @@ fn keys_are_set_aside_a_message_at_a_time_and_within_the_backlog() {
     wiped.apply(1, grant("p/", "a", 0));
     sync_repeatedly(&mut site, &mut wiped);
     assert_eq!((stranded(&wiped).len(), site::link(&site).unwrap().backlog_writes), (1, 1));
-    assert_eq!(keys(&site).len(), 4);
+    assert_eq!(parent::status(&site, 1).kept[0].span.start, "p/1\0");
     wiped.apply(1, enrolment("a".into(), 1 << 30));
     sync_repeatedly(&mut site, &mut wiped);
     wiped.apply(1, revoke("p/", true));

@@ -15,7 +15,7 @@ pub(crate) fn rows_touched(sites: u32) -> Result<u64, String> {
         let mut site = Cluster::site_of(&mut parent, &name, 1);
         parent.apply(1, grant(format!("{name}/"), &name, 60_000));
         parent.apply(1, SiteChange::Share(about("config/", &name)));
-        site.sync(&mut parent, 1);
+        (0..2).for_each(|_| site.sync(&mut parent, 1));
         all.push((name, site));
     }
     for round in 1..=ROUNDS {

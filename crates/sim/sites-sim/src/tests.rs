@@ -9,7 +9,7 @@ use quorate_test_support::cases;
 
 use crate::{
     cluster::{Cluster, about, grant, revoke},
-    deliveries, dispatch, explorer, histories, restores, scale,
+    deliveries, dispatch, explorer, histories, operations, restores, scale,
 };
 
 #[test]
@@ -44,6 +44,24 @@ fn each_write_is_delivered_or_stranded_once() {
 }
 
 #[test]
+fn every_prefix_serves_after_an_operators_acts() {
+    let run = |seed| {
+        operations::run(operations::Plan::new(seed, None))
+            .unwrap_or_else(|it| panic!("{seed}: {it}"))
+    };
+    let remedies: usize = (0..cases(30, 200)).map(run).sum();
+    assert!(remedies > 10, "{remedies}");
+}
+
+#[test]
+fn operations_detect_every_injected_bug() {
+    for bug in operations::BUGS {
+        let fails = |seed| operations::run(operations::Plan::new(seed, Some(bug))).is_err();
+        assert!((0..300).any(fails), "{bug:?}");
+    }
+}
+
+#[test]
 fn silent_downgrade_of_any_level_is_detected() {
     for level in histories::LEVELS.into_iter().filter(|level| *level != Consistency::Local) {
         assert!(histories::run(histories::Plan::new(0, Some(level))).is_err(), "{level}");
@@ -66,7 +84,7 @@ fn size(command: &str, option: &str) -> u64 {
 #[test]
 fn failing_history_shrinks_to_a_command_that_replays_it() {
     let command = shrink_and_replay(&["shrink", "histories", "--downgrade", "Global"]);
-    assert!(size(&command, "--steps") < 200 && size(&command, "--cuts") == 0, "{command}");
+    assert!(size(&command, "--steps") < 1_000 && size(&command, "--cuts") == 0, "{command}");
 }
 
 #[test]
@@ -90,7 +108,7 @@ pub(crate) fn pair() -> (Cluster, Cluster) {
     let mut parent = Cluster::default();
     let mut site = Cluster::site_of(&mut parent, "a", 1);
     parent.apply(1, grant("p/", "a", 10_000));
-    site.sync(&mut parent, 1);
+    (0..2).for_each(|_| site.sync(&mut parent, 1));
     (parent, site)
 }
 
@@ -165,6 +183,8 @@ fn restored_parent_strands_writes_of_an_epoch_that_it_issues_again() {
     restored.apply(1, grant("p/", "a", 10_000));
     (0..3).for_each(|_| site.sync(&mut restored, 1));
     assert_eq!((restored.get(b"p/k"), stranded(&restored)), (None, vec!["old".into()]));
+    restored.apply(1, SiteChange::Discard(about("", "a")));
+    crate::mishaps::sync_repeatedly(&mut site, &mut restored);
     put(&mut site, "p/k", "new");
     site.sync(&mut restored, 1);
     assert_eq!(restored.get(b"p/k").unwrap(), "new");

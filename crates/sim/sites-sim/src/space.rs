@@ -1,0 +1,157 @@
+//! The room that forwarded writes take at a parent, and caches at a site.
+
+use quorate_sites::{
+    Absorption, CacheRoom, KeyWrite, SiteChange, SiteSpan, SiteView,
+    room::{QuotaUse, put_bytes},
+    site,
+};
+
+use crate::{
+    cluster::{Cluster, about},
+    mishaps::sync_repeatedly,
+    tests::pair,
+};
+
+/// A write that counts 100 bytes.
+fn write(number: u8, value: u8) -> KeyWrite {
+    KeyWrite::put(format!("c/{number:02}"), vec![value; 64])
+}
+
+#[test]
+fn forwarded_puts_stop_at_the_parents_reserve() {
+    let admits = |used_bytes, is_full, write| {
+        QuotaUse { used_bytes, quota_bytes: 1_000, is_full }.admits_forwarded(&[write])
+    };
+    assert!(admits(800, false, write(0, 0)) && !admits(801, false, write(0, 0)));
+    assert!(!admits(0, true, write(0, 0)) && admits(2_000, true, KeyWrite::delete("c/0")));
+}
+
+/// A site with a quota of 1,600 bytes that caches `c/`.
+struct Cache {
+    parent: Cluster,
+    site: Cluster,
+    room: CacheRoom,
+    now_ms: u64,
+    compactions: u32,
+    is_full: bool,
+}
+
+impl Cache {
+    fn new() -> Self {
+        let (mut parent, mut site) = pair();
+        parent.limits.batch_bytes = 0;
+        parent.apply(1, SiteChange::Share(about("c/", "a")));
+        sync_repeatedly(&mut site, &mut parent);
+        Self { parent, site, room: CacheRoom::default(), now_ms: 0, compactions: 0, is_full: false }
+    }
+
+    fn quota(&self) -> QuotaUse {
+        let pairs = self.site.pairs(&SiteSpan::prefix(&"".into()), usize::MAX).0;
+        let used_bytes = put_bytes(&pairs) + self.site.history_bytes;
+        QuotaUse { used_bytes, quota_bytes: 1_600, is_full: self.is_full }
+    }
+
+    /// Returns the number of batches and pages that the parent has sent.
+    fn exchange(&mut self, step_ms: u64) -> usize {
+        self.now_ms += step_ms;
+        let mut request = site::request(&self.site, 1, true, 0).unwrap();
+        self.room.prepare(&mut request, self.now_ms);
+        let mut reply = self.parent.serve(&request, 1, 0);
+        let offer = &reply.offers[0];
+        let sent = offer.batches.len() + usize::from(offer.page.is_some());
+        let quota = self.quota();
+        self.room.admit(&self.site, &request, &mut reply, quota, self.now_ms);
+        self.site.apply(1, SiteChange::Absorb(Absorption::of(&request, reply)));
+        if self.room.is_compaction_due(self.quota()) {
+            self.site.history_bytes = 0;
+            self.compactions += 1;
+            self.room.note_compaction();
+        }
+        sent
+    }
+
+    fn change(&mut self, write: KeyWrite) {
+        self.parent.change(write, 1).unwrap();
+        self.exchange(2_000);
+    }
+
+    fn run(&mut self) {
+        (0..40).for_each(|_| _ = self.exchange(2_000));
+    }
+}
+
+#[test]
+fn site_compacts_the_history_of_a_cache_only_above_half_of_its_quota() {
+    let mut cache = Cache::new();
+    for value in 1..=40 {
+        cache.change(write(0, value));
+        assert_eq!(cache.site.get(b"c/00").unwrap()[0], value);
+        assert!(cache.quota().used_bytes <= 800);
+    }
+    assert_eq!(cache.compactions, 4);
+    // The site's own history is not the caches' business.
+    cache.room.note_compaction();
+    cache.site.history_bytes = 1_500;
+    cache.run();
+    assert_eq!(cache.compactions, 4);
+}
+
+#[test]
+fn cache_stops_growing_at_three_quarters_and_follows_again_after_deletions() {
+    let mut cache = Cache::new();
+    (0..12).for_each(|number| cache.change(write(number, 1)));
+    for value in 2..9 {
+        cache.change(write(0, value));
+        assert_eq!(cache.site.get(b"c/00").unwrap()[0], value, "a rewrite has room");
+    }
+    cache.site.history_bytes = 0;
+    cache.change(write(12, 1));
+    assert!(cache.room.failure().is_none(), "a compaction may still help");
+    assert_eq!(cache.exchange(1), 0, "the parent sends nothing during the pause");
+    cache.exchange(2_000);
+    assert!(cache.room.failure().unwrap().text.contains("c/"));
+    assert_eq!(cache.site.count("c/"), 12);
+    assert!(cache.site.admit(&"p/k".into(), 1).is_ok());
+
+    (0..6)
+        .for_each(|number| cache.parent.change(KeyWrite::delete(write(number, 1).key), 1).unwrap());
+    cache.run();
+    assert_eq!((cache.site.count("c/"), cache.room.failure()), (7, None));
+}
+
+#[test]
+fn load_of_a_cache_stops_at_three_quarters() {
+    let mut cache = Cache::new();
+    cache.parent.limits.feed_bytes = 0;
+    (0..20).for_each(|number| cache.parent.change(write(number, 1), 1).unwrap());
+    cache.run();
+    assert_eq!((cache.site.count("c/"), cache.room.failure().is_some()), (12, true));
+    cache.site.history_bytes = 0;
+    cache.parent.apply(1, SiteChange::Unshare(about("c/", "a")));
+    cache.exchange(1);
+    assert_eq!((cache.quota().used_bytes, cache.room.failure()), (0, None));
+}
+
+#[test]
+fn cache_that_lags_for_want_of_room_does_not_claim_to_be_current() {
+    let mut cache = Cache::new();
+    cache.is_full = true;
+    cache.parent.change(write(0, 1), 1).unwrap();
+    let request = site::request(&cache.site, 1, true, 0).unwrap();
+    let mut reply = cache.parent.serve(&request, 1, 0);
+    let quota = cache.quota();
+    cache.room.admit(&cache.site, &request, &mut reply, quota, 0);
+    let offer = &reply.offers[0];
+    assert_eq!((offer.position, offer.behind_ms, offer.batches.len()), (0, None, 0));
+}
+
+#[test]
+fn overfull_site_takes_only_changes_that_halve_their_keys() {
+    for (value_bytes, is_taken) in [(14, true), (15, false)] {
+        let mut cache = Cache::new();
+        (0..15).for_each(|number| cache.parent.change(write(number, 1), 1).unwrap());
+        (0..15).for_each(|_| cache.site.sync(&mut cache.parent, 1));
+        cache.change(KeyWrite::put("c/00", vec![2; value_bytes]));
+        assert_eq!(cache.site.get(b"c/00").unwrap()[0] == 2, is_taken);
+    }
+}

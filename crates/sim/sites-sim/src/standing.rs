@@ -1,0 +1,321 @@
+//! Grants that outlast their term, and prefixes that stay closed while writes are stranded.
+
+use prost::Message;
+use quorate_duties::HealthReport;
+use quorate_sites::{
+    KeyWrite, PrefixGrant, PrefixHolding, PrefixOrder, SiteChange, SiteSpace, SiteSpan, capture,
+    health, locate, parent, site,
+};
+
+use crate::{
+    cluster::{Cluster, about, grant, revoke},
+    mishaps::sync_repeatedly,
+    tests::{enrolment, pair, put, stranded},
+};
+
+const LATER_MS: u64 = 60_000;
+
+/// A grant that has lapsed, with `p/k` in the site's backlog and `p/old` at both.
+fn lapsed_pair() -> (Cluster, Cluster) {
+    let (mut parent, mut site) = pair();
+    put(&mut site, "p/old", "1");
+    site.sync(&mut parent, 1);
+    put(&mut site, "p/k", "sale");
+    parent.apply(LATER_MS, SiteChange::Expire(()));
+    (parent, site)
+}
+
+fn state(parent: &Cluster) -> Option<&'static str> {
+    parent::status(parent, 1).grants.first().map(PrefixGrant::state)
+}
+
+fn serves(site: &Cluster, key: &'static str) -> bool {
+    locate(site, &[SiteSpan::key(&key.into())], Some(1)).is_ok()
+}
+
+fn codes(site: &Cluster, now_ms: u64) -> Vec<String> {
+    let mut report = HealthReport::default();
+    health::examine_site(&parent::status(site, now_ms), None, &mut report);
+    report.findings.into_iter().map(|finding| finding.code).collect()
+}
+
+fn overwrite(parent: &mut Cluster) {
+    parent.apply(1, SiteChange::Recover(PrefixOrder { is_forced: true, ..about("", "a") }));
+}
+
+#[test]
+fn lapsed_grant_resumes_with_its_backlog_and_a_new_term() {
+    for renews in [false, true] {
+        let (mut parent, mut site) = lapsed_pair();
+        site.is_below_level_8 = renews;
+        assert_eq!(state(&parent), Some("lapsed"));
+        assert!(parent.admit(&"p/k".into(), 1).is_ok());
+        assert!(!parent::has_expired_grants(&parent, LATER_MS));
+        // Neither other keys nor a repeated order count.
+        put(&mut parent, "q/k", "1");
+        parent.apply(1, grant("p/", "a", 10_000));
+        parent.serve(&site::request(&site, LATER_MS, renews, 1_000).unwrap(), LATER_MS, 0);
+        assert_eq!((parent.get(b"p/k").unwrap(), stranded(&parent).len()), ("sale".into(), 0));
+        assert!(!parent::has_expired_grants(&parent, LATER_MS + 1));
+        assert_eq!(parent::site(&parent, "a").unwrap().ended, []);
+        site.sync(&mut parent, LATER_MS);
+        assert!(site.admit(&"p/k".into(), LATER_MS).is_ok());
+    }
+}
+
+#[test]
+fn lapsed_grant_is_not_ended_again() {
+    let (parent, _) = lapsed_pair();
+    let mut watch = parent::SilenceWatch::default();
+    watch.observe(&parent, 0);
+    watch.observe(&parent, LATER_MS);
+    assert_eq!(watch.ending(&parent, LATER_MS), None);
+}
+
+#[test]
+fn compacted_deletion_contests_a_lapsed_grant_until_an_operator_decides() {
+    for is_old_site in [false, true] {
+        let (mut parent, mut site) = lapsed_pair();
+        site.is_below_level_8 = is_old_site;
+        parent.change(KeyWrite::delete("p/old"), 1).unwrap();
+        parent.compacted = i64::MAX;
+        sync_repeatedly(&mut site, &mut parent);
+        assert_eq!((state(&parent), stranded(&parent)), (Some("contested"), vec!["sale".into()]));
+        assert!(!serves(&site, "p/k") && site.get(b"p/old").is_some());
+        let expected = ["site-grant-lapsed", "writes-stranded"];
+        assert_eq!(codes(&site, 1), expected[..if is_old_site { 0 } else { 2 }]);
+        let request = site::request(&site, 1, false, 0).unwrap();
+        assert!(!parent.serve(&request, 1, 0).has_news(&request));
+
+        parent.apply(1, grant("p/", "a", 10_000));
+        sync_repeatedly(&mut site, &mut parent);
+        assert_eq!((state(&parent), serves(&site, "p/k")), (Some("withheld"), false));
+        assert_eq!(parent.apply(1, SiteChange::Recover(about("", "a"))).done, 1);
+        sync_repeatedly(&mut site, &mut parent);
+        assert_eq!((site.get(b"p/k").unwrap(), site.get(b"p/old")), ("sale".into(), None));
+        assert!(serves(&site, "p/k") && codes(&site, 1).is_empty());
+    }
+}
+
+#[test]
+fn orders_end_a_lapsed_grant_at_once_and_recovery_counts_from_the_lapse() {
+    let orders = [revoke("p/", false), grant("p/", "b", 0), SiteChange::Remove(about("", "a"))];
+    for (order, owner) in orders.into_iter().zip([None, Some("b"), None]) {
+        let (mut parent, _) = lapsed_pair();
+        Cluster::site_of(&mut parent, "b", 1);
+        assert!(parent.apply(1, grant("p/x", "b", 0)).refusal.contains("revoke it first"));
+        assert_eq!(parent.apply(1, order).refusal, "");
+        assert_eq!(parent::status(&parent, 1).grants.first().map(|it| &*it.site), owner);
+    }
+    let (mut parent, mut site) = lapsed_pair();
+    put(&mut parent, "p/k", "newer");
+    parent.apply(1, revoke("p/", false));
+    site.sync(&mut parent, 1);
+    assert_eq!(parent.apply(1, SiteChange::Recover(about("", "a"))).kept, 1);
+}
+
+#[test]
+fn lapse_ends_a_handover_but_not_a_change_of_the_term() {
+    for (order, expected) in [(revoke("p/", false), None), (grant("p/", "a", 0), Some("lapsed"))] {
+        let (mut parent, mut site) = pair();
+        put(&mut site, "p/k", "1");
+        parent.apply(1, order);
+        parent.apply(LATER_MS, SiteChange::Expire(()));
+        assert_eq!(state(&parent), expected);
+        sync_repeatedly(&mut site, &mut parent);
+        assert_eq!(serves(&site, "p/k"), expected.is_some());
+        assert_eq!(stranded(&parent).is_empty(), expected.is_some());
+    }
+}
+
+#[test]
+fn release_does_not_decide_a_contested_grant() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, grant("p/", "a", 20_000));
+    site.sync(&mut parent, 1);
+    parent.apply(LATER_MS, SiteChange::Expire(()));
+    put(&mut parent, "p/k", "1");
+    sync_repeatedly(&mut site, &mut parent);
+    assert_eq!(state(&parent), Some("contested"));
+}
+
+#[test]
+fn site_reports_a_grant_that_an_earlier_parent_has_let_expire() {
+    for (is_old_parent, now_ms, is_reported) in
+        [(true, LATER_MS, true), (true, 1, false), (false, LATER_MS, false)]
+    {
+        let (mut parent, mut site) = pair();
+        parent.is_below_level_8 = is_old_parent;
+        parent.apply(LATER_MS, SiteChange::Expire(()));
+        assert_eq!(state(&parent).is_none(), is_old_parent);
+        parent.apply(1, revoke("p/", true));
+        (0..2).for_each(|_| site.sync(&mut parent, now_ms));
+        assert_eq!(codes(&site, now_ms) == ["site-grant-lapsed"], is_reported);
+        parent.apply(1, grant("p/", "a", 0));
+        site.sync(&mut parent, now_ms);
+        assert!(codes(&site, now_ms).is_empty());
+    }
+}
+
+/// A parent that has lost the site's write of `p/k`, and gives the prefix to the site again.
+fn restored_pair(order: SiteChange) -> (Cluster, Cluster) {
+    let (mut parent, mut site) = pair();
+    put(&mut site, "p/k", "10");
+    site.sync(&mut parent, 1);
+    let mut restored = parent.restored();
+    put(&mut site, "p/k", "20");
+    site.sync(&mut parent, 1);
+    restored.apply(1, enrolment("a".into(), 0));
+    restored.apply(1, order);
+    (restored, site)
+}
+
+#[test]
+fn prefix_stays_closed_until_its_set_aside_values_are_decided() {
+    for order in [grant("p/", "a", 0), SiteChange::Share(about("p/", "a"))] {
+        for (is_old_site, recovers) in [(false, false), (false, true), (true, false), (true, true)]
+        {
+            let (mut parent, mut site) = restored_pair(order.clone());
+            site.is_below_level_8 = is_old_site;
+            for _ in 0..8 {
+                site.sync(&mut parent, 1);
+                assert!(!serves(&site, "p/k"));
+                assert!(is_old_site || site.get(b"p/k").unwrap() == "20");
+            }
+            assert_eq!(codes(&site, 1).contains(&"site-prefix-withheld".into()), !is_old_site);
+            if recovers {
+                overwrite(&mut parent);
+            }
+            parent.apply(1, SiteChange::Discard(about("", "a")));
+            sync_repeatedly(&mut site, &mut parent);
+            assert!(serves(&site, "p/k"));
+            assert_eq!(site.get(b"p/k").unwrap(), if recovers { "20" } else { "10" });
+        }
+    }
+}
+
+#[test]
+fn prefix_stays_closed_while_a_full_parent_holds_its_values_back() {
+    for order in [grant("p/", "a", 0), SiteChange::Share(about("p/", "a"))] {
+        for is_old_site in [false, true] {
+            let (mut parent, mut site) = restored_pair(order.clone());
+            site.is_below_level_8 = is_old_site;
+            parent.is_full = true;
+            sync_repeatedly(&mut site, &mut parent);
+            assert!(!serves(&site, "p/k") && stranded(&parent).is_empty());
+            assert!(parent::status(&parent, 1).grants.iter().all(|grant| grant.is_closed));
+        }
+    }
+}
+
+#[test]
+fn stranded_writes_of_another_site_keep_only_their_prefix_closed() {
+    let (mut parent, mut site) = pair();
+    let mut other = Cluster::site_of(&mut parent, "b", 1);
+    put(&mut site, "p/k", "1");
+    parent.apply(1, revoke("p/", true));
+    site.sync(&mut parent, 1);
+    parent.apply(1, grant("p/", "b", 0));
+    parent.apply(1, grant("q/", "b", 0));
+    sync_repeatedly(&mut other, &mut parent);
+    assert_eq!(["p/k", "q/k"].map(|key| serves(&other, key)), [false, true]);
+    assert_eq!(parent::status(&parent, 1).grants[0].withheld_for, "a");
+    parent.apply(1, SiteChange::Recover(about("", "a")));
+    sync_repeatedly(&mut other, &mut parent);
+    assert!(serves(&other, "p/k") && other.get(b"p/k").is_some());
+}
+
+#[test]
+fn old_copy_of_a_parent_closes_a_running_grant_for_a_recovery() {
+    let (mut parent, mut site) = pair();
+    let mut copy = parent.clone();
+    parent.apply(1, revoke("p/", false));
+    sync_repeatedly(&mut site, &mut parent);
+    put(&mut parent, "p/k", "only copy");
+    parent.apply(1, grant("p/", "a", 0));
+    sync_repeatedly(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut copy);
+    assert_eq!((state(&copy), serves(&site, "p/k")), (Some("withheld"), false));
+    overwrite(&mut copy);
+    sync_repeatedly(&mut site, &mut copy);
+    assert!(serves(&site, "p/k") && site.get(b"p/k").is_some());
+}
+
+#[test]
+fn lease_that_ends_during_a_load_deletes_nothing_at_the_parent() {
+    for is_old_site in [false, true] {
+        let (mut parent, mut site) = lapsed_pair();
+        site.is_below_level_8 = is_old_site;
+        put(&mut parent, "p/old", "newer");
+        parent.apply(1, grant("p/", "a", 0));
+        sync_repeatedly(&mut site, &mut parent);
+        site.write(&[KeyWrite::delete("p/old")]);
+        capture(&mut site, vec![KeyWrite::delete("p/old")]);
+        assert_eq!(site.backlog().len(), usize::from(is_old_site));
+        sync_repeatedly(&mut site, &mut parent);
+        assert_eq!(parent.get(b"p/old").unwrap(), "newer");
+    }
+}
+
+#[test]
+fn lagging_cache_loads_again_while_the_backlog_waits() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, SiteChange::Share(about("c/", "a")));
+    sync_repeatedly(&mut site, &mut parent);
+    put(&mut site, "p/k", "1");
+    parent.limits.feed_bytes = 0;
+    put(&mut parent, "c/k", "1");
+    parent.is_full = true;
+    sync_repeatedly(&mut site, &mut parent);
+    assert!(serves(&site, "c/k") && site.get(b"c/k").is_some());
+}
+
+#[test]
+fn clusters_below_level_8_store_no_new_field() {
+    let (mut parent, mut site) = lapsed_pair();
+    site.is_below_level_8 = true;
+    put(&mut parent, "p/k", "1");
+    sync_repeatedly(&mut site, &mut parent);
+    parent.apply(1, grant("p/", "a", 0));
+    sync_repeatedly(&mut site, &mut parent);
+    let link = site::link(&site).unwrap();
+    let PrefixHolding { is_contested, withheld_for, awaited_seq, has_skipped_pages, .. } =
+        link.holdings[0].clone();
+    assert_eq!(
+        (is_contested, &*withheld_for, awaited_seq, has_skipped_pages),
+        (false, "", None, false)
+    );
+    assert_eq!(link.stranded_writes, 0);
+
+    let (mut parent, mut site) = restored_pair(revoke("p/", true));
+    parent.is_below_level_8 = true;
+    parent.apply(1, grant("p/", "a", 0));
+    sync_repeatedly(&mut site, &mut parent);
+    assert_eq!((state(&parent), serves(&site, "p/k")), (Some("active"), true));
+}
+
+#[test]
+fn fields_of_level_8_keep_their_bytes() {
+    let grant = PrefixGrant {
+        is_lapsed: true,
+        is_contested: true,
+        is_closed: true,
+        withheld_for: "a".into(),
+        ..PrefixGrant::default()
+    };
+    assert_eq!(grant.encode_to_vec(), b"\x50\x01\x58\x01\x60\x01\x6a\x01a");
+    let held = PrefixHolding {
+        is_contested: true,
+        withheld_for: "a".into(),
+        awaited_seq: Some(0),
+        has_skipped_pages: true,
+        ..PrefixHolding::default()
+    };
+    assert_eq!(held.encode_to_vec(), b"\x60\x01\x6a\x01a\x70\x00\x78\x01");
+    let link = quorate_sites::LinkState {
+        stranded_writes: 2,
+        expired: vec![PrefixHolding::default()],
+        ..Default::default()
+    };
+    assert!(link.encode_to_vec().ends_with(b"\xf0\x01\x02\xfa\x01\x00"));
+}
