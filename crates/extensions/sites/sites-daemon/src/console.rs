@@ -1,27 +1,40 @@
 //! The console's Sites page: a parent's sites and grants, or a site's own record.
 
+use std::sync::Arc;
+
 use quorate_console::SitesView;
-use quorate_etcd_api::backend::{Backend, ServerError};
-use quorate_etcd_server::Handle;
-use quorate_host::wall_clock_ms;
-use quorate_sites::{LinkState, PrefixGrant, PrefixHolding, ReadSites, SiteRecord, parent};
+use quorate_sites::{
+    LinkState, PrefixGrant, PrefixHolding, fleet::SiteHealth, report::ReportedFinding,
+};
+use quorate_sites_uplink::SiteDriver;
 use serde_json::{Value, json};
 use tonic::Status;
 
 /// The view of a member's applied state.
 #[derive(Debug)]
-pub(crate) struct SitesPage(pub(crate) Handle);
+pub(crate) struct SitesPage(pub(crate) Arc<SiteDriver>);
 
 impl SitesView for SitesPage {
     fn sites(&self) -> Result<Value, Status> {
-        let now_ms = wall_clock_ms();
-        let status = self.0.reader().sites(|view| parent::status(view, now_ms));
-        let status = status.map_err(ServerError::from)?;
-        let ago = |then_ms: u64| (then_ms > 0).then(|| now_ms.saturating_sub(then_ms) / 1000);
+        let status = self.0.status()?;
+        let ago =
+            |then_ms: u64| (then_ms > 0).then(|| status.now_ms.saturating_sub(then_ms) / 1000);
         let text = |prefix: &[u8]| prefix.escape_ascii().to_string();
-        let site = |site: &SiteRecord| {
+        // The callers that were not added come last, and have no record.
+        let site = |(at, health): (usize, &SiteHealth)| {
+            let site = status.sites.get(at).cloned().unwrap_or_default();
+            let report = health.report.as_ref().map(|report| {
+                json!({
+                    "age_seconds": ago(report.heard_ms),
+                    "findings": findings(&report.findings),
+                    "omitted": report.omitted,
+                })
+            });
             json!({
-                "name": site.name,
+                "name": health.name,
+                "condition": health.condition().name(),
+                "findings": findings(&health.findings),
+                "report": report,
                 "silent_seconds": ago(site.renewed_ms),
                 "backlog_writes": site.backlog_writes,
                 "backlog_bytes": site.backlog_bytes,
@@ -62,9 +75,14 @@ impl SitesView for SitesPage {
             })
         };
         Ok(json!({
-            "sites": status.sites.iter().map(site).collect::<Value>(),
+            "sites": status.fleet.iter().enumerate().map(site).collect::<Value>(),
             "grants": status.grants.iter().map(grant).collect::<Value>(),
             "link": status.link.as_ref().map(link),
         }))
     }
+}
+
+fn findings(findings: &[ReportedFinding]) -> Value {
+    let finding = |it: &ReportedFinding| json!({ "code": it.code, "severity": it.severity().name(), "what": it.what });
+    findings.iter().map(finding).collect()
 }

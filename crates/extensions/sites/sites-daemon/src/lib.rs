@@ -55,10 +55,11 @@ impl Extension for Sites {
         let driver = SiteDriver::start(&ports.runtime, member.handle.clone(), uplink)
             .context("start a thread")?;
         metrics.subsystems.register(driver.subsystem());
+        metrics.registry.add_collector(driver.collector());
         member.attachments.layers.insert::<Arc<dyn SiteLayer>>(Arc::clone(&driver) as _);
         member.attachments.services.push(Arc::clone(&driver) as _);
+        let page = Arc::new(console::SitesPage(Arc::clone(&driver)));
         member.attachments.layers.insert(driver);
-        let page = Arc::new(console::SitesPage(member.handle.clone()));
         member.attachments.layers.insert::<Arc<dyn SitesView>>(page);
         Ok(())
     }

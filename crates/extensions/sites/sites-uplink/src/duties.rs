@@ -9,10 +9,13 @@ use std::{
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthReport, OwnedFile, SpaceUse, Subsystem, UnsafeStep,
 };
-use quorate_etcd_api::backend::Backend;
+use quorate_etcd_api::backend::{Backend, ServerError};
+use quorate_rpc::metrics::MetricsPage;
 use quorate_sites::{
+    AdminReply, fleet,
     health::{self, LinkFailure, LinkFault, ParentObservations},
     parent::{self, SilenceWatch},
+    report,
 };
 use quorate_tasks::Moment;
 
@@ -23,7 +26,7 @@ const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
 /// A refused call is reported for so long. A site that is refused calls four times a second.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
 /// The most sites whose refusals are remembered. Any caller may name a site.
-const REFUSED_SITES_MAX: usize = 64;
+const REFUSED_SITES_MAX: usize = 1024;
 
 /// What this member has seen beside the replicated state.
 #[derive(Debug, Default)]
@@ -37,6 +40,8 @@ pub(crate) struct Observed {
     /// At a parent: the last refused call of each site.
     refusals: BTreeMap<String, (LinkFailure, Moment)>,
     report: HealthReport,
+    /// At a parent: the status at the last examination, for the metrics.
+    examined: Arc<AdminReply>,
 }
 
 impl Observed {
@@ -71,12 +76,69 @@ impl Observed {
             None => refusals.remove(site),
         };
     }
+
+    /// The recent refusals, apart from those after which another member has accepted the site.
+    fn failures(&self, now: Moment, status: &AdminReply) -> Vec<(String, LinkFailure)> {
+        let has_renewed_within = |name: &String, age: Duration| {
+            let found = status.sites.binary_search_by(|site| site.name.cmp(name));
+            let site = found.ok().and_then(|at| status.sites.get(at));
+            site.is_some_and(|it| {
+                Duration::from_millis(status.now_ms.abs_diff(it.renewed_ms)) < age
+            })
+        };
+        let standing = self.refusals.iter().filter(|(site, (failure, at))| {
+            failure.fault != LinkFault::Refused || !has_renewed_within(site, now.since(*at))
+        });
+        standing.map(|(site, (failure, _))| (site.clone(), failure.clone())).collect()
+    }
 }
 
 impl SiteDriver {
     /// The driver as a subsystem. It does not keep the driver alive.
     pub fn subsystem(self: &Arc<Self>) -> Arc<dyn Subsystem> {
         Arc::new(SiteDuties(Arc::downgrade(self)))
+    }
+
+    /// A function that writes a parent's metrics. It does not keep the driver alive.
+    pub fn collector(self: &Arc<Self>) -> impl Fn(&mut MetricsPage) + Send + use<> {
+        let driver = Arc::downgrade(self);
+        move |page| {
+            let Some(driver) = driver.upgrade() else { return };
+            let examined = Arc::clone(&driver.observed.lock().examined);
+            crate::metrics::write(page, &examined);
+        }
+    }
+
+    /// The applied state of a parent or a site, with this member's observations.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn status(&self) -> Result<AdminReply, ServerError> {
+        Ok(self.examine()?.0)
+    }
+
+    fn examine(&self) -> Result<(AdminReply, HealthReport), ServerError> {
+        let now_ms = self.runtime.wall_ms();
+        let (mut status, reports) =
+            self.look(|view| (parent::status(view, now_ms), report::all(view)))?;
+        let is_full = self.handle.reader().is_out_of_space();
+        let observed = self.observed.lock();
+        status.link_error = observed.failure.clone().map(|it| it.text).unwrap_or_default();
+        let mut report = HealthReport::default();
+        if self.parent.is_some() {
+            health::examine_site(&status, observed.failure.as_ref(), &mut report);
+        } else if status.link.is_some() {
+            let text = "this member runs without --site-parent".to_owned();
+            let failure = LinkFailure { fault: LinkFault::Unreachable, text };
+            health::examine_site(&status, Some(&failure), &mut report);
+        } else {
+            let failures = observed.failures(self.runtime.now(), &status);
+            let seen = ParentObservations { watch: &observed.watch, is_full, failures: &failures };
+            health::examine_parent(&status, seen, &mut report);
+            status.fleet = fleet::survey(&status, reports, seen);
+            fleet::examine(&status.fleet, now_ms, &mut report);
+        }
+        Ok((status, report))
     }
 
     /// Keeps the findings current, so that an examination reads no disk.
@@ -90,31 +152,12 @@ impl SiteDriver {
                 !refusals.is_empty()
             };
             let is_concerned = is_called || self.parent.is_some() || self.handle.has_sites();
-            if self.handle.is_witness() || !is_concerned {
-                self.observed.lock().report = HealthReport::default();
-                continue;
-            }
+            let is_idle = self.handle.is_witness() || !is_concerned;
+            let examined = if is_idle { Ok(Default::default()) } else { self.examine() };
             // A state that cannot be read is damage, which its own subsystem reports.
-            let Ok(status) = self.look(|view| parent::status(view, self.runtime.wall_ms())) else {
-                continue;
-            };
-            let is_full = self.handle.reader().is_out_of_space();
+            let Ok((status, report)) = examined else { continue };
             let mut observed = self.observed.lock();
-            let mut report = HealthReport::default();
-            if self.parent.is_some() {
-                health::examine_site(&status, observed.failure.as_ref(), &mut report);
-            } else if status.link.is_some() {
-                let text = "this member runs without --site-parent".to_owned();
-                let failure = LinkFailure { fault: LinkFault::Unreachable, text };
-                health::examine_site(&status, Some(&failure), &mut report);
-            } else {
-                let refusals = observed.refusals.iter();
-                let failures: Vec<_> =
-                    refusals.map(|(site, (failure, _))| (site.clone(), failure.clone())).collect();
-                let seen =
-                    ParentObservations { watch: &observed.watch, is_full, failures: &failures };
-                health::examine_parent(&status, seen, &mut report);
-            }
+            observed.examined = Arc::new(status);
             observed.report = report;
         }
     }
@@ -161,6 +204,8 @@ impl Subsystem for SiteDuties {
 
 #[cfg(test)]
 mod tests {
+    use quorate_sites::SiteRecord;
+
     use super::*;
 
     #[test]
@@ -179,6 +224,23 @@ mod tests {
         assert_eq!(report_after(unreachable), certificate);
         assert_eq!(report_after(None), None);
         assert_eq!(report_after(unreachable), unreachable);
+    }
+
+    #[test]
+    fn refusal_ends_when_the_site_renews_at_another_member() {
+        let mut observed = Observed::default();
+        let refused_at = Moment::default();
+        observed.note_call(refused_at, "a", Some((LinkFault::Refused, String::new())));
+        observed.note_call(refused_at, "b", Some((LinkFault::HeldBack, String::new())));
+        let standing = |renewed_ms| -> Vec<String> {
+            let site = |name: &str| SiteRecord { name: name.into(), renewed_ms, ..<_>::default() };
+            let sites = vec![site("a"), site("b")];
+            let status = AdminReply { now_ms: 60_000, sites, ..<_>::default() };
+            let failures = observed.failures(refused_at + Duration::from_secs(5), &status);
+            failures.into_iter().map(|(site, _)| site).collect()
+        };
+        assert_eq!(standing(54_000), ["a", "b"]);
+        assert_eq!(standing(56_000), ["b"]);
     }
 
     #[test]

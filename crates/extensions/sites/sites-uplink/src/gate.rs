@@ -335,14 +335,7 @@ impl SiteDriver {
         }
         self.handle.read_barrier().await?;
         reply.listed = Some(match request.listing {
-            None => {
-                let failure = self.observed.lock().failure.clone();
-                let link_error = failure.map(|failure| failure.text).unwrap_or_default();
-                return self.look(|view| AdminReply {
-                    link_error,
-                    ..parent::status(view, self.runtime.wall_ms())
-                });
-            }
+            None => return self.status(),
             Some(listing) if listing.site.is_empty() => {
                 self.look(|view| site::backlog(view, &listing))?
             }

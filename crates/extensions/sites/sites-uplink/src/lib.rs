@@ -5,7 +5,8 @@
 //! - `grpc_link`: those calls over a socket;
 //! - `tasks`: a site's exchange, the end of terms, and the reports of counts;
 //! - `room`: the space that sites take at a parent, and caches at a site;
-//! - `duties`: what the member reports of all this.
+//! - `duties`, `metrics`: what the member reports of all this; `reporting`: what a site reports
+//!   to its parent.
 //!
 //! No decision about ownership is final here: the state machine makes it again.
 
@@ -15,7 +16,9 @@ mod forward;
 mod gate;
 mod grpc_link;
 mod layer;
+mod metrics;
 mod parent_client;
+mod reporting;
 mod room;
 mod service;
 mod tasks;
@@ -33,8 +36,10 @@ use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, auth::Caller};
 use quorate_etcd_server::Handle;
-use quorate_sites::{ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView};
-use quorate_tasks::{Runtime, TaskThread};
+use quorate_sites::{
+    ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView, report::SiteReport,
+};
+use quorate_tasks::{Moment, Runtime, TaskThread};
 use tokio::sync::watch;
 use tonic::Code;
 
@@ -65,6 +70,8 @@ pub struct SiteDriver {
     /// At a parent: the size of the sites' puts that are admitted and not yet applied.
     incoming_bytes: AtomicU64,
     observed: Mutex<Observed>,
+    /// At a site: its members' findings, and when they were asked.
+    collected: Mutex<Option<(SiteReport, Moment)>>,
     _thread: TaskThread,
 }
 
@@ -88,12 +95,14 @@ impl SiteDriver {
             version: watch::Sender::new(0),
             incoming_bytes: AtomicU64::new(0),
             observed: Mutex::default(),
+            collected: Mutex::default(),
         });
         thread.spawn(Arc::clone(&driver).exchange());
         thread.spawn(Arc::clone(&driver).probe());
         thread.spawn(Arc::clone(&driver).keep_terms());
         thread.spawn(Arc::clone(&driver).report_counts());
         thread.spawn(Arc::clone(&driver).keep_report());
+        thread.spawn(Arc::clone(&driver).collect_findings());
         Ok(driver)
     }
 

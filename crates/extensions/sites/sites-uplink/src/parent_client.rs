@@ -98,6 +98,11 @@ impl ParentClient {
         reply
     }
 
+    /// Makes the next call go to the parent's next URL, if there is another.
+    pub(crate) fn dial_next(&self) {
+        self.turn.fetch_add(usize::from(self.config.urls.len() > 1), Relaxed);
+    }
+
     /// Asks for nothing, to learn why the parent does not answer.
     pub(crate) async fn probe(&self) -> Option<LinkFailure> {
         let call = self.call(LinkCall::Forward(Forwarded::default()), FORWARD_TIMEOUT);

@@ -133,6 +133,7 @@ impl SiteDriver {
             tracing::warn!(site = request.site, "a site has seen a newer state of this cluster");
             return Ok(reply);
         }
+        self.admit_report(&mut request)?;
         let (quota, incoming) =
             self.reserve(put_bytes(request.batches.iter().flat_map(|it| &it.writes)));
         let QuotaUse { used_bytes, quota_bytes, .. } = quota;

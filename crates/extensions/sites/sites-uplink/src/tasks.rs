@@ -176,6 +176,7 @@ impl SiteDriver {
             || exchange
                 .renewed
                 .is_none_or(|at| self.runtime.elapsed(at) >= Duration::from_millis(RENEWAL_MS));
+        request.report = self.own_report().filter(|_| request.renews);
         // The size of a reply is unknown, so some attempts allow for a full one.
         let is_loading = request.holdings.iter().any(|held| held.load_from.is_some());
         let reply_bytes =
@@ -214,6 +215,10 @@ impl SiteDriver {
             (exchange.renewed, exchange.told) = (Some(begun), told);
         }
         if !refusal.is_empty() {
+            // A refusal leaves no row at the parent, so each of its members must see one.
+            if exchange.failures % 4 == 3 {
+                parent.dial_next();
+            }
             return Err(failure(LinkFault::Refused, refusal));
         }
         if delivered == Some(request.acked) && !request.batches.is_empty() {

@@ -1,6 +1,6 @@
 //! The findings of a site and of a parent, from their state and a member's observations.
 
-use quorate_duties::{FindingCode, HealthReport, Severity};
+use quorate_duties::{FindingCode, HealthReport, Severity, span_text};
 
 use crate::{
     AdminReply, KeptSpan, LinkState, SiteRecord, codes, outages, parent::SilenceWatch, prefix_end,
@@ -209,13 +209,19 @@ pub fn examine_parent(
     check("stranded writes", &codes::WRITES_STRANDED, "Sites have stranded writes", stranded);
 
     let subject = "the backlogs of sites";
-    let full = sites(&|SiteRecord { backlog_bytes, backlog_bytes_max, .. }| {
+    let age = |site: &SiteRecord| {
+        silent_ms(site).map(|ms| format!(", {} ago", span_text(ms / 1000))).unwrap_or_default()
+    };
+    let full = sites(&|site @ SiteRecord { backlog_bytes, backlog_bytes_max, .. }| {
         is_nearly_full(*backlog_bytes, *backlog_bytes_max)
-            .then(|| format!("{backlog_bytes} of {backlog_bytes_max} bytes"))
+            .then(|| format!("{backlog_bytes} of {backlog_bytes_max} bytes{}", age(site)))
     });
     check(subject, &codes::SITE_BACKLOG_FULL, "Backlogs are nearly full", full);
     let held_back = if seen.is_full {
-        sites(&|site| (site.backlog_writes > 0).then(|| format!("{} writes", site.backlog_writes)))
+        sites(&|site| {
+            (site.backlog_writes > 0)
+                .then(|| format!("{} writes{}", site.backlog_writes, age(site)))
+        })
     } else {
         failed(LinkFault::HeldBack)
     };

@@ -63,6 +63,9 @@ pub struct SyncRequest {
     /// The batches are taken even if the parent is full. Only the parent sets this.
     #[prost(bool, tag = "16")]
     pub may_exceed_quota: bool,
+    /// The site's findings, with a renewal. Only a parent at feature level 8 proposes them.
+    #[prost(message, optional, tag = "20")]
+    pub report: Option<crate::report::SiteReport>,
     /// The feeds of caches that have no room at the site. The reply need not carry their keys.
     #[prost(uint64, repeated, tag = "30")]
     pub paused_feeds: Vec<u64>,
@@ -364,6 +367,9 @@ pub struct AdminReply {
     /// A site's keys that its parent may lack.
     #[prost(message, repeated, tag = "9")]
     pub kept: Vec<KeptSpan>,
+    /// See [`crate::fleet::survey`]. Release 0.5.0 sends none.
+    #[prost(message, repeated, tag = "20")]
+    pub fleet: Vec<crate::fleet::SiteHealth>,
 }
 
 /// The answer to a [`LinkRequest`].

@@ -51,6 +51,7 @@ pub fn request(
         effect: None,
         may_exceed_quota: false,
         paused_feeds: Vec::new(),
+        report: None,
     })
 }
 

@@ -1,5 +1,7 @@
 //! Formats sites, grants, access counts and writes.
 
+use std::collections::BTreeMap;
+
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_cli_common::CliError;
 use quorate_ctl::{
@@ -7,7 +9,10 @@ use quorate_ctl::{
     print::{Answer, Lines, Table},
 };
 use quorate_sites::{
-    AdminReply, KeptSpan, KeyWrite, PrefixGrant, PrefixHolding, SiteRecord, term::margin_ms,
+    AdminReply, KeptSpan, KeyWrite, PrefixGrant, PrefixHolding, SiteRecord,
+    fleet::{self, SiteCondition, SiteHealth},
+    report::ReportedFinding,
+    term::margin_ms,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -53,6 +58,35 @@ fn heard(ago_ms: Option<u64>) -> String {
     ago_ms.map_or("never heard".to_owned(), |ms| format!("heard {}s ago", ms / 1000))
 }
 
+/// The condition, and the codes of both sides' findings.
+fn health_text(health: &SiteHealth) -> String {
+    let mut codes = Vec::new();
+    for finding in health.findings.iter().chain(health.reported()) {
+        let code = text(finding.code.as_bytes());
+        if !codes.contains(&code) {
+            codes.push(code);
+        }
+    }
+    match health.condition() {
+        SiteCondition::Unknown => "health unknown".to_owned(),
+        condition if codes.is_empty() => condition.name().to_owned(),
+        condition => format!("{} ({})", condition.name(), codes.join("; ")),
+    }
+}
+
+fn findings_json(findings: &[ReportedFinding]) -> Value {
+    let finding = |it: &ReportedFinding| json!({ "code": it.code, "severity": it.severity().name(), "what": it.what });
+    findings.iter().map(finding).collect()
+}
+
+fn backlog_text(site: &SiteRecord, now_ms: u64) -> String {
+    match site.backlog_writes {
+        _ if site.renewed_ms == 0 => "backlog unknown".to_owned(),
+        last if fleet::is_silent(site, now_ms) => format!("backlog unknown (last {last})"),
+        writes => format!("{writes} in backlog"),
+    }
+}
+
 pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
     if let Some(link) = reply.link.as_ref().filter(|_| reply.sites.is_empty()) {
         let name = text(link.name.as_bytes());
@@ -61,6 +95,15 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
             format!("this cluster is the site {name}, not a parent: see `site status`"),
         ));
     }
+    // A parent of release 0.5.0 sends no health.
+    let unknown = SiteHealth::default();
+    let by_name: BTreeMap<_, _> = reply.fleet.iter().map(|it| (&it.name, it)).collect();
+    let health = |site: &SiteRecord| by_name.get(&site.name).copied().unwrap_or(&unknown);
+    let callers = || reply.fleet.iter().filter(|it| it.condition() == SiteCondition::NotAdded);
+    let caller_row = |it: &SiteHealth| {
+        let cells = ["no prefix", "backlog unknown", "0 stranded", "refused"].map(str::to_owned);
+        [text(it.name.as_bytes())].into_iter().chain(cells).chain([health_text(it)]).collect()
+    };
     let row = |site: &SiteRecord| {
         let granted = reply.grants.iter().filter(|grant| grant.site == site.name);
         let granted = granted
@@ -76,9 +119,10 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
         vec![
             format!("{}{}", site.name, if site.is_insecure { " (insecure)" } else { "" }),
             if prefixes.is_empty() { "no prefix".to_owned() } else { prefixes.join("; ") },
-            format!("{} in backlog", site.backlog_writes),
+            backlog_text(site, reply.now_ms),
             format!("{} stranded", site.stranded_writes),
             heard(ago(reply.now_ms, site.renewed_ms)),
+            health_text(health(site)),
         ]
     };
     let site = |site: &SiteRecord| {
@@ -86,6 +130,14 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
             .shares
             .iter()
             .map(|it| json!({ "prefix": text(&it.prefix), "writable": it.is_writable }));
+        let health = health(site);
+        let report = health.report.as_ref().map(|report| {
+            json!({
+                "heard_ms_ago": ago(reply.now_ms, report.heard_ms),
+                "findings": findings_json(&report.findings),
+                "omitted": report.omitted,
+            })
+        });
         json!({
             "name": site.name,
             "insecure": site.is_insecure,
@@ -94,6 +146,9 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
             "backlog_bytes": site.backlog_bytes,
             "stranded_writes": site.stranded_writes,
             "shares": shares.collect::<Value>(),
+            "condition": health.condition().name(),
+            "findings": findings_json(&health.findings),
+            "report": report,
         })
     };
     let grant = |grant: &PrefixGrant| {
@@ -106,10 +161,11 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
         })
     };
     Ok(Listing {
-        head: &["SITE", "PREFIXES", "BACKLOG", "STRANDED", "CONTACT"],
-        rows: reply.sites.iter().map(row).collect(),
+        head: &["SITE", "PREFIXES", "BACKLOG", "STRANDED", "CONTACT", "HEALTH"],
+        rows: reply.sites.iter().map(row).chain(callers().map(caller_row)).collect(),
         json: json!({
             "sites": reply.sites.iter().map(site).collect::<Value>(),
+            "not_added": callers().map(|it| it.name.as_str()).collect::<Value>(),
             "grants": reply.grants.iter().map(grant).collect::<Value>(),
         }),
     })
@@ -167,8 +223,10 @@ pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
         "{} writes, {} of {} bytes",
         link.backlog_writes, link.backlog_bytes, link.backlog_bytes_max
     );
-    let parent =
-        if link.refusal.is_empty() { heard(heard_ms_ago) } else { text(link.refusal.as_bytes()) };
+    let parent = match link.refusal.as_bytes() {
+        [] => heard(heard_ms_ago),
+        refusal => format!("{} ({} s ago)", text(refusal), heard_ms_ago.unwrap_or(0) / 1000),
+    };
     let own = [("site", link.name.clone()), ("parent", parent), ("backlog", backlog)];
     let failed = (!error.is_empty() && *error != link.refusal)
         .then(|| ("error", error.replace(quorate_cli_common::go::is_invisible, " ")));

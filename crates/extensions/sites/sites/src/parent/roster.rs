@@ -58,6 +58,7 @@ pub(crate) fn remove(
         feeds::unshare(space, name, &share.prefix)?;
     }
     space.delete_row(&row_key(SITE, &[name.as_bytes()]));
+    crate::report::delete(space, name);
     announce(space, |head| head.sites -= 1);
     Ok(())
 }

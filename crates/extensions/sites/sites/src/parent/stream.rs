@@ -57,6 +57,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
     }
     (site.backlog_writes, site.backlog_bytes) = left;
     save_site(space, &site);
+    crate::report::store(space, request, now_ms);
     for held in request.holdings.iter().filter(|held| held.is_owned) {
         take_holding(space, &site, request, held, now_ms);
     }
