@@ -29,8 +29,10 @@ families! {
         "quorate_standby" is_standby: Gauge;
         /// The index of the source's last entry that the standby has applied.
         "quorate_standby_position" position: Gauge;
-        /// The source's committed entries that the standby had not applied at its last report.
+        /// The source's committed entries that the standby had not applied at the last contact.
         "quorate_standby_lag_entries" lag_entries: Gauge;
+        /// When the source was last heard, in seconds since 1970; 0 before the first time.
+        "quorate_standby_last_contact_timestamp_seconds" heard_at: Gauge;
         /// The source's members whose hash was the standby's at the last comparison.
         "quorate_standby_members_agreeing" agreeing: Gauge;
         /// The source's members whose hash differs from the standby's.
@@ -89,10 +91,12 @@ impl StandbyMetrics {
     fn set(&self, record: &StandbyRecord) {
         let count = |verdict| members_with(record, verdict).len() as u64;
         let lag_entries = record.observation.as_ref().map_or(0, |it| it.lag_entries);
+        let heard_ms = record.observation.as_ref().map_or(0, |it| it.time_ms);
         let compared_ms = record.comparison.as_ref().map_or(0, |it| it.time_ms);
         self.is_standby.set((record.phase() != Phase::Serving).into());
         self.position.set(record.position.cast_signed());
         self.lag_entries.set(lag_entries.cast_signed());
+        self.heard_at.set((heard_ms / 1000).cast_signed());
         self.agreeing.set(count(Verdict::Agrees).cast_signed());
         self.differing.set(count(Verdict::Differs).cast_signed());
         self.compared_at.set((compared_ms / 1000).cast_signed());
@@ -149,13 +153,13 @@ fn link_finding(record: &StandbyRecord, now_ms: u64) -> Option<HealthFinding> {
     let age_ms = now_ms.saturating_sub(seen.time_ms);
     if seen.fault() == Fault::Promoted {
         Some(codes::STANDBY_PROMOTED.finding(Severity::Critical, &seen.fault_text))
-    } else if age_ms > OBSERVATION_REPEAT_MS * u64::from(OVERDUE_INTERVALS) {
-        let age = span_text(age_ms / 1000);
-        Some(not_following(&format!("no leader with a source has reported for {age}")))
     } else if seen.fault() != Fault::None {
         Some(not_following(&seen.fault_text))
     } else if !record.is_loaded() {
         behind("the standby is loading its source's data".to_owned())
+    } else if age_ms > OBSERVATION_REPEAT_MS * u64::from(OVERDUE_INTERVALS) {
+        let age = span_text(age_ms / 1000);
+        Some(not_following(&format!("no leader has heard the source for {age}")))
     } else if seen.lag_entries > LAG_ENTRIES_WARNING {
         behind(format!("the standby lacks {} entries of its source", seen.lag_entries))
     } else {

@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
 /// The shortest time between two observations in the log.
 const OBSERVATION_PAUSE: Duration = Duration::from_secs(1);
-/// An observation that has not changed is repeated after this time, to show that it is current.
+/// An observation that has not changed is repeated once the source was heard so much later.
 pub(crate) const OBSERVATION_REPEAT_MS: u64 = 10_000;
 /// The most characters of a text that a source or a failure puts into the record.
 pub(crate) const RECORDED_TEXT_CHARS_MAX: usize = 512;
@@ -26,6 +26,8 @@ pub(crate) const RECORDED_TEXT_CHARS_MAX: usize = 512;
 /// This member's view of the link to the source, while it leads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Link {
+    /// When the source was last heard, by the wall clock; 0: not by this leader.
+    pub(crate) heard_ms: u64,
     pub(crate) source_index: u64,
     pub(crate) version: String,
     pub(crate) learner_id: u64,
@@ -127,17 +129,20 @@ impl StandbyDriver {
             if !self.records_source_details() {
                 new.peer_urls.clear();
             }
-            let is_news = new != old;
             if new.fault != old.fault {
                 log_fault(&new);
             }
-            new.time_ms = self.runtime.wall_ms();
-            if is_news || new.time_ms.abs_diff(old.time_ms) >= OBSERVATION_REPEAT_MS {
+            if is_news(&new, &old) {
                 // A failed one is made anew.
                 let _ = self.handle.propose_for_standby(StandbyChange::Observe(new)).await;
             }
         }
     }
+}
+
+fn is_news(new: &Observation, old: &Observation) -> bool {
+    new.time_ms.abs_diff(old.time_ms) >= OBSERVATION_REPEAT_MS
+        || *old != Observation { time_ms: old.time_ms, ..new.clone() }
 }
 
 fn log_fault(new: &Observation) {
@@ -150,12 +155,13 @@ fn log_fault(new: &Observation) {
 }
 
 impl Link {
-    /// Keeps the time of `old`, and what only `old` knows.
+    /// Keeps what only `old` knows. The time is that of the last contact, and not the present one,
+    /// since the lag is only as recent as the source's index.
     fn observation(self, old: &Observation, position: u64) -> Observation {
         let source_index = self.source_index.max(old.source_index).max(position);
         let was_heard = !self.version.is_empty();
         Observation {
-            time_ms: old.time_ms,
+            time_ms: if self.heard_ms > 0 { self.heard_ms } else { old.time_ms },
             source_index,
             lag_entries: source_index - position,
             version: if was_heard { shortened(&self.version) } else { old.version.clone() },
@@ -179,6 +185,21 @@ pub(crate) fn shortened(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn observation_has_the_time_of_the_last_contact() {
+        let heard = |heard_ms| Link { heard_ms, version: "3".into(), ..Link::default() };
+        let old = heard(5_000).observation(&Observation::default(), 0);
+        assert_eq!(old.time_ms, 5_000);
+        let later = |ms| heard(5_000 + ms).observation(&old, 0);
+        assert!(!is_news(&later(OBSERVATION_REPEAT_MS - 1), &old));
+        assert!(is_news(&later(OBSERVATION_REPEAT_MS), &old));
+        // A new leader has not heard the source yet.
+        let fault = Some(SourceError::new(Fault::Unreachable, "why"));
+        let cut = Link { fault, ..Link::default() }.observation(&old, 0);
+        assert!(is_news(&cut, &old));
+        assert_eq!(cut.time_ms, 5_000);
+    }
 
     #[test]
     fn recorded_texts_are_bounded_and_printable() {

@@ -145,6 +145,12 @@ impl Sink {
 
     /// Notes that the source was heard, with its commit index. That clears any fault.
     pub fn observe(&self, source_index: u64, version: &str, learner_id: u64) {
+        self.0.link.lock().heard_ms = self.0.runtime.wall_ms();
+        self.repeat_observation(source_index, version, learner_id);
+    }
+
+    /// As [`Sink::observe`], but with what an earlier contact has told.
+    pub(crate) fn repeat_observation(&self, source_index: u64, version: &str, learner_id: u64) {
         let mut link = self.0.link.lock();
         (link.source_index, link.learner_id, link.fault) = (source_index, learner_id, None);
         version.clone_into(&mut link.version);

@@ -272,7 +272,8 @@ impl Session {
         while !self.learner.lock().has_other_log() {
             sleep(TICK).await;
             let mut learner = self.learner.lock();
-            was_heard |= learner.silent_ticks() == 0 && learner.knows_leader();
+            let is_heard = learner.silent_ticks() == 0 && learner.knows_leader();
+            was_heard |= is_heard;
             learner.tick();
             self.has_responses.notify_one();
             if learner.is_promoted() && !self.source.was_promoted.swap(true, Relaxed) {
@@ -280,8 +281,10 @@ impl Session {
             }
             let fault = self.fault(&learner);
             // An earlier fault stands until a leader is heard.
-            if was_heard {
+            if is_heard {
                 self.sink.observe(learner.source_commit(), &version, self.own.id);
+            } else if was_heard {
+                self.sink.repeat_observation(learner.source_commit(), &version, self.own.id);
             }
             if let Some(fault) = fault {
                 self.sink.report(fault);

@@ -11,6 +11,9 @@ use quorate_etcd_kv::standby::{Fault, MemberHash, Phase, StandbyRecord, StandbyS
 use serde::Serialize;
 use serde_json::json;
 
+/// A standby that hears its source records that every 10 s. An older lag is not the present one.
+const LAG_LIFE_MS: u64 = 15_000;
+
 /// Prints the status. With `must_agree`, fails unless every member of the source agrees.
 pub(super) fn show(
     session: &Session,
@@ -81,6 +84,13 @@ impl Shown {
         }
     }
 
+    /// Whether the lag at the last contact may stand for the present one.
+    fn is_lag_known(&self) -> bool {
+        self.record.observation.as_ref().is_some_and(|seen| {
+            seen.fault() != Fault::Unreachable && self.now_ms.abs_diff(seen.time_ms) <= LAG_LIFE_MS
+        })
+    }
+
     fn age(&self, time_ms: u64) -> String {
         span_text(self.now_ms.saturating_sub(time_ms) / 1000)
     }
@@ -112,7 +122,12 @@ impl Answer for Shown {
             if seen.learner_id != 0 {
                 out.line(format_args!("learner: {:x}", seen.learner_id));
             }
-            out.line(format_args!("lag: {} entries, {age} ago", seen.lag_entries));
+            let lag = seen.lag_entries;
+            if self.is_lag_known() {
+                out.line(format_args!("lag: {lag} entries, {age} ago"));
+            } else {
+                out.line(format_args!("lag: unknown, last heard {age} ago at {lag} entries"));
+            }
         }
         if !self.problem().is_empty() {
             out.line(format_args!("problem: {}", self.problem()));
@@ -140,6 +155,8 @@ impl Answer for Shown {
         out.field("Position", self.record.position);
         out.field("Revision", self.revision);
         out.field("LagEntries", self.record.observation.as_ref().map_or(0, |it| it.lag_entries));
+        out.field("LagKnown", self.is_lag_known());
+        out.field("HeardMs", self.record.observation.as_ref().map_or(0, |it| it.time_ms));
         out.quoted("Problem", self.problem().as_bytes());
         out.field("Agrees", self.agrees());
     }
@@ -151,7 +168,7 @@ impl Answer for Shown {
             json!({ "time_ms": it.time_ms, "revision": it.revision, "hash": it.hash, "members": members })
         });
         let link = self.record.observation.as_ref().map(|it| {
-            json!({ "time_ms": it.time_ms, "version": it.version, "learner_id": it.learner_id, "lag_entries": it.lag_entries })
+            json!({ "time_ms": it.time_ms, "version": it.version, "learner_id": it.learner_id, "lag_entries": it.lag_entries, "lag_known": self.is_lag_known() })
         });
         json!({
             "phase": self.phase(),
@@ -165,5 +182,24 @@ impl Answer for Shown {
             "link": link,
             "comparison": comparison,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_kv::standby::Observation;
+
+    use super::*;
+
+    #[test]
+    fn lag_is_unknown_once_the_source_is_silent_or_unreachable() {
+        let is_known = |now_ms, fault: Fault| {
+            let observation = Some(Observation { fault: fault.into(), ..<_>::default() });
+            let record = StandbyRecord { observation, ..<_>::default() };
+            Shown { record, revision: 1, now_ms, is_trial: false }.is_lag_known()
+        };
+        assert!(is_known(LAG_LIFE_MS, Fault::None));
+        assert!(!is_known(LAG_LIFE_MS + 1, Fault::None));
+        assert!(!is_known(0, Fault::Unreachable));
     }
 }
