@@ -258,7 +258,7 @@ export default {
           assert.doesNotMatch(await tab.front.innerText(), /Healthy|writes waiting/);
           await tab.audit("site-cut-off");
           await tab.open("sites");
-          await tab.seeRow("Sites", /^shop silent for .* unknown 0 when last heard/);
+          await tab.seeRow("Sites", /^shop Silent silent for .* unknown 0 when last heard/);
         };
         await visit(context, parent, () => withoutFindings(tab, () => {}, seeCut));
       }),

@@ -36,7 +36,7 @@ const SECTIONS = [
         title: "Sites",
         icon: "M6 2h4v4H6zM1 10h4v4H1zM11 10h4v4h-4zM8 6v2M3 10V8h10v2",
         pages: { sites: "Sites" },
-        needs: "has_sites",
+        needs: "uplinks",
     },
     {
         title: "Cluster",

@@ -39,9 +39,12 @@ impl Console {
     async fn gather(&self) -> Result<Value, ServerError> {
         let ask = |member| self.ask(member, Question::Report);
         let mut cluster = picture(&self.handle, self.txn_ops_max, ask).await?;
-        let sites = self.views.sites.as_ref().filter(|_| self.handle.reader().has_sites());
         // A state that cannot be read is damage, which has a finding of its own.
-        let uplinks = sites.and_then(|view| view.sites().ok()).map(|it| uplinks::summary(&it));
+        let sites = self.views.sites.as_ref().and_then(|view| view.sites().ok());
+        // A restored parent has no sites, but refuses their calls.
+        let is_called = |summary: &Value| summary.get("count").is_some_and(|count| count != 0);
+        let uplinks = sites.map(|it| uplinks::summary(&it));
+        let uplinks = uplinks.filter(|it| self.handle.reader().has_sites() || is_called(it));
         if let Some(fields) = cluster.as_object_mut() {
             fields.insert("uplinks".into(), uplinks.into());
             fields.insert("sharding".into(), self.sharding().await);

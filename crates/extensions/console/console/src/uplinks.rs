@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// A site calls every second, so it has missed two calls by then.
 const SILENT_SECONDS: u64 = 3;
-/// The most sites that the overview lists. The silent ones come first.
+/// The most sites that the overview lists. Those in trouble come first.
 const UPLINKS_LISTED_MAX: usize = 6;
 
 /// Summarises the answer of [`crate::SitesView::sites`].
@@ -17,18 +17,24 @@ pub(crate) fn summary(answer: &Value) -> Value {
     let own = answer.get("link").filter(|link| !link.is_null());
     let sites = answer.get("sites").and_then(Value::as_array).into_iter().flatten();
     let mut all: Vec<&Value> = own.map_or_else(|| sites.collect(), |link| vec![link]);
-    all.shared_sort_by_key(|link| (!is_silent(link), link.get("name").and_then(Value::as_str)));
+    all.shared_sort_by_key(|link| {
+        (!is_silent(link), !is_troubled(link), link.get("name").and_then(Value::as_str))
+    });
+    let count = |matches: fn(&Value) -> bool| all.iter().filter(|link| matches(link)).count();
     let row = |link: &&Value| {
         json!({
             "name": link.get("name"),
             "silent_seconds": link.get("silent_seconds"),
             "is_silent": is_silent(link),
+            "condition": link.get("condition"),
         })
     };
     json!({
         "is_site": own.is_some(),
         "count": all.len(),
-        "silent": all.iter().filter(|link| is_silent(link)).count(),
+        "silent": count(is_silent),
+        "troubled": count(is_troubled),
+        "not_added": count(is_not_added),
         "silent_from_seconds": SILENT_SECONDS,
         "listed": all.iter().take(UPLINKS_LISTED_MAX).map(row).collect::<Value>(),
     })
@@ -36,12 +42,43 @@ pub(crate) fn summary(answer: &Value) -> Value {
 
 /// A site that was never heard is silent too.
 fn is_silent(link: &Value) -> bool {
-    link.get("silent_seconds").and_then(Value::as_u64).is_none_or(|it| it >= SILENT_SECONDS)
+    let seconds = link.get("silent_seconds").and_then(Value::as_u64);
+    let is_overdue = seconds.is_none_or(|it| it >= SILENT_SECONDS);
+    (is_overdue && !is_not_added(link)) || condition(link) == Some("silent")
+}
+
+/// Whether a site that is heard has a finding.
+fn is_troubled(link: &Value) -> bool {
+    condition(link) == Some("troubled") && !is_silent(link)
+}
+
+/// Whether it is a caller that the parent does not know.
+fn is_not_added(link: &Value) -> bool {
+    condition(link) == Some("not-added")
+}
+
+fn condition(link: &Value) -> Option<&str> {
+    link.get("condition")?.as_str()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_site_counts_under_one_kind_of_trouble() {
+        let site = |name: &str, condition: &str, seconds: Option<u64>| json!({ "name": name, "condition": condition, "silent_seconds": seconds });
+        let sites = [
+            site("a", "healthy", Some(0)),
+            site("b", "troubled", Some(0)),
+            site("c", "troubled", Some(SILENT_SECONDS)),
+            site("d", "not-added", None),
+        ];
+        let told = summary(&json!({ "sites": sites }));
+        assert_eq!([&told["silent"], &told["troubled"], &told["not_added"]], [1, 1, 1]);
+        let listed = told["listed"].as_array().unwrap();
+        assert!(listed.iter().map(|it| &it["name"]).eq(&["c", "b", "a", "d"]));
+    }
 
     #[test]
     fn silent_sites_are_listed_first_and_the_list_is_bounded() {

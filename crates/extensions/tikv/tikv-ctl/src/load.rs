@@ -42,6 +42,7 @@ struct StoreRow {
     used_bytes: u64,
     free_bytes: Option<u64>,
     disk: String,
+    down_seconds: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -72,7 +73,9 @@ pub(crate) async fn stores(session: &Session, pd: &PdHttp) -> Result<(), CliErro
     let (loads, json) = fetch(pd, 1).await?;
     let row = |store: StoreRow| {
         let free = store.free_bytes.map_or_else(|| "unknown".to_owned(), go::size);
-        store.rates.row([go::size(store.used_bytes), free, store.disk])
+        // The figures of a store that is down are the last known ones.
+        let age = store.down_seconds.map(|seconds| format!(" (down for {seconds}s)"));
+        store.rates.row([go::size(store.used_bytes), free, store.disk + &age.unwrap_or_default()])
     };
     let rows = loads.stores.into_iter().map(row).collect();
     session.show(&PdListing { head: STORE_HEAD, rows, json })

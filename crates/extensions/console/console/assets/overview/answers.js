@@ -76,7 +76,7 @@ function capacity(details) {
     const quota = greatest((report) => report.quota_bytes);
     const free = [
         ...answering().map(({ name, report }) => ({ name, bytes: report.disk_spare_bytes })),
-        ...presentStores(details).map(({ name, free_bytes }) => ({ name, bytes: free_bytes })),
+        ...presentStores(details).map(({ name, is_up, free_bytes }) => ({ name, bytes: is_up && free_bytes })),
     ];
     const [tightest] = free.filter(({ bytes }) => typeof bytes === "number").sort((one, other) => one.bytes - other.bytes);
     const tone = share >= 1 ? "bad" : share >= QUOTA_WARNED ? "warn" : "accent";

@@ -11,6 +11,7 @@ import { presentStores } from "./figures.js";
 /** @typedef {import("./figures.js").Details} Details */
 /** @typedef {{member: Record<string, any>, x: number, y: number}} Placed */
 
+const UPLINK_LABELS = { troubled: "in trouble", "not-added": "refused" };
 const STORES_DRAWN = 5;
 /** A store with more replicas has a tile for several. */
 const TILES_MAX = 24;
@@ -121,15 +122,17 @@ function wire(one, other) {
 function uplinks({ sites }) {
     const { is_site, count, listed } = state.cluster.uplinks ?? {};
     if (!count) return false;
-    const rows = listed.map(({ name, silent_seconds, is_silent }) => {
+    const rows = listed.map(({ name, silent_seconds, is_silent, condition }) => {
         const silence = silent_seconds === null ? "never heard" : `silent for ${duration(silent_seconds)}`;
         const waiting = (sites?.link ?? sites?.sites?.find((site) => site.name === name))?.backlog_writes;
+        const isDown = is_silent || condition === "not-added";
+        const label = is_silent ? silence : (UPLINK_LABELS[condition] ?? "linked");
         // A parent has only what a site last reported.
-        const backlog = is_silent && !is_site ? "backlog unknown" : waiting !== undefined && `${plural(waiting, "write")} waiting`;
+        const backlog = isDown && !is_site ? "backlog unknown" : waiting !== undefined && `${plural(waiting, "write")} waiting`;
         return h(
             "li.uplink",
-            { class: is_silent && "cut" },
-            h("span.cable", h("span.tag", { class: is_silent && "bad" }, is_silent ? silence : "linked")),
+            { class: isDown && "cut" },
+            h("span.cable", h("span.tag", { class: (isDown || condition === "troubled") && "bad" }, label)),
             " ",
             h("a.site", { href: address("sites") }, h("strong", is_site ? "Parent" : name), " ", h("small", backlog)),
         );

@@ -16,6 +16,9 @@ const PHASES = {
     halted: ["bad", "Halted"],
 };
 
+/** A standby that hears its source records that every 10 s. An older lag is not the present one. */
+const LAG_LIFE_SECONDS = 15;
+
 /** @type {(details: Details) => Node} */
 export function parts(details) {
     const rows = [keys(), regions(details), sites(details), standby(), archive(), backups()].filter(Boolean);
@@ -81,13 +84,14 @@ function regions(details) {
 
 /** @type {(details: Details) => Row} */
 function sites({ sites: answer }) {
-    if (!state.cluster.has_sites) return false;
-    const { is_site, count, silent, listed } = state.cluster.uplinks ?? {};
+    if (!state.cluster.has_sites && !state.cluster.uplinks) return false;
+    const { is_site, count, silent, troubled, not_added, listed } = state.cluster.uplinks ?? {};
     const name = h("strong", link("Sites", "sites"));
     const trouble = finding(/^site-|^writes-stranded$/);
     if (count === undefined) return [name, trouble ?? badge("neutral", "Unknown"), ""];
+    const linked = `${count - silent - not_added} of ${count} linked${troubled ? `, ${troubled} of them in trouble` : ""}`;
     const head = [
-        cell(name, is_site ? `this is the site ${listed[0].name}` : `${count - silent} of ${count} linked`),
+        cell(name, is_site ? `this is the site ${listed[0].name}` : linked),
         trouble ?? (silent ? badge("warn", `${silent} cut off`) : badge("good", "Linked")),
     ];
     if (!answer?.sites)
@@ -99,8 +103,8 @@ function sites({ sites: answer }) {
     return [
         ...head,
         // A parent has only what its sites last reported.
-        silent && !is_site
-            ? cell("Backlog unknown", `${writes} when last heard`)
+        (silent || not_added) && !is_site
+            ? cell("Backlog unknown", !not_added && `${writes} when last heard`)
             : cell(`${writes} waiting`, `a backlog of ${size(sum("backlog_bytes"))}`),
         `${whole(prefixes)} ${prefixes === 1 ? "prefix" : "prefixes"}`,
     ];
@@ -113,15 +117,19 @@ function standby() {
     const { phase, source_kind, lag_entries, lag_age, compared_age, compared, agreeing, differing } = state.cluster.standby;
     const [tone, text] = PHASES[phase];
     // Before a copy is loaded, the lag does not count what that holds.
-    const hasLag = lag_entries !== null && phase !== "loading";
+    const hasLag = lag_age !== null && phase !== "loading";
     const lag = `${whole(lag_entries)} ${lag_entries === 1 ? "entry" : "entries"} behind`;
+    const lagCell =
+        lag_age > LAG_LIFE_SECONDS
+            ? cell("Lag unknown", `last heard ${duration(lag_age)} ago, ${lag}`)
+            : cell(lag, `${duration(lag_age)} ago`);
     const agreement = differing
         ? badge("bad", `Hash differs at ${differing} of ${compared}`)
         : `Hash agrees at ${agreeing} of ${compared}`;
     return [
         cell(h("strong", "Standby"), `of ${source_kind === "etcd" ? "an etcd" : "a Quorate"} cluster`),
         trouble ?? badge(tone, text),
-        hasLag ? cell(lag, `${duration(lag_age)} ago`) : NONE,
+        hasLag ? lagCell : NONE,
         compared_age === null ? h("span.quiet", "Hash not compared yet") : cell(agreement, `${duration(compared_age)} ago`),
     ];
 }

@@ -38,7 +38,7 @@ export default (_, signal) => {
         });
     poll("events", () => true);
     poll("stores", () => state.cluster.sharding?.stores);
-    poll("sites", () => state.cluster.has_sites && state.visitor.is_root);
+    poll("sites", () => state.cluster.uplinks && state.visitor.is_root);
     return [
         heading("Overview", ["Cluster ", h("code", state.cluster.id)], bundleButton()),
         areas[0],

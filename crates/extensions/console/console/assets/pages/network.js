@@ -25,7 +25,7 @@ function matrix() {
         if (!link) return h("td", "Unknown");
         if (!link.is_connected) return h("td.bad", "Down");
         const doubt = isSuspected(link) ? "suspected" : link.round_trip_ns > slow && "slow";
-        const trip = link.round_trip_ns ? latency(link.round_trip_ns / 1e9) : NONE;
+        const trip = link.round_trip_ns && !isSuspected(link) ? latency(link.round_trip_ns / 1e9) : NONE;
         return h(doubt ? "td.warn" : "td.good", trip, h("small", doubt || `± ${latency(link.jitter_ns / 1e9)}`));
     };
     const head = h(
@@ -88,7 +88,7 @@ function cells(from, to) {
     const measured = [latency(link.round_trip_ns / 1e9), latency(link.jitter_ns / 1e9), percent(link.late_ppm / 1e6)];
     return [
         condition(link),
-        ...measured.map((text) => (link.is_connected && link.round_trip_ns ? text : NONE)),
+        ...measured.map((text) => (link.is_connected && !isSuspected(link) && link.round_trip_ns ? text : NONE)),
         (link.phi_milli / 1000).toFixed(1),
         size(link.sent_bytes),
         whole(link.dropped),

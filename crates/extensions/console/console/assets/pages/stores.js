@@ -92,7 +92,7 @@ function cells(store, busiest, drainObstacle) {
         figure(store.reads),
         figure(store.writes),
         [size(heldBytes(store.id)), store.is_up && h("small", `${size(store.used_bytes)} in table files`)],
-        size(store.free_bytes),
+        store.is_up ? size(store.free_bytes) : ["unknown", store.free_bytes > 0 && h("small", `${size(store.free_bytes)} when last heard`)],
     ];
 }
 

@@ -92,6 +92,7 @@ pub(super) fn load(core: &Core, limit: usize) -> Value {
             "name": store.info.name,
             "address": store_meta(store).address,
             "is_up": store.down_for.is_none(),
+            "down_seconds": store.down_for.map(|time| time.as_secs()),
             "state": store.stage.name(),
             "labels": labels,
             "regions": store.counts.voters,

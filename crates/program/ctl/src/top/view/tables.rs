@@ -116,7 +116,10 @@ pub(super) fn network(cluster: &Cluster, width: u16) -> Vec<Line<'static>> {
             true => "up".into(),
         };
         let head = [cluster.name(from), cluster.name(link.peer), state.content.into_owned()];
-        let times = [link.round_trip_ns, link.jitter_ns].map(Duration::from_nanos).map(latency);
+        // The last round trips of a peer that does not answer are not its present ones.
+        let is_up = link.connected && link.phi_milli <= SUSPICIOUS_PHI_MILLI;
+        let time = |ns| if is_up { latency(Duration::from_nanos(ns)) } else { "-".to_owned() };
+        let times = [link.round_trip_ns, link.jitter_ns].map(time);
         let [_, _, late, phi] = network::figures(link);
         (state.style, head.into_iter().chain(times).chain([late, phi]).collect::<Vec<_>>())
     };
