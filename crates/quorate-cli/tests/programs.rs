@@ -120,6 +120,9 @@ mod settings;
 #[path = "../../extensions/sites/sites-daemon/tests/programs/sites.rs"]
 mod sites;
 #[cfg(test)]
+#[path = "../../extensions/sites/sites-daemon/tests/programs/fleet.rs"]
+mod sites_fleet;
+#[cfg(test)]
 #[path = "../../extensions/stories/stories/tests/programs/stories.rs"]
 mod stories;
 #[cfg(test)]

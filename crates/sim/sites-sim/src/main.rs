@@ -19,6 +19,8 @@ mod cluster;
 mod deliveries;
 mod explorer;
 #[cfg(test)]
+mod fleet;
+#[cfg(test)]
 mod guards;
 mod histories;
 #[cfg(test)]
