@@ -19,6 +19,7 @@ Jobs, all by default:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; a share of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
+  fleet          a parent and 20 sites with tenants: a weekend without power, a day without the link, a restore; the console at each stage
   buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions, the retention;
                  and of MinIO: object lock, keys that may not delete, a policy that demands encryption
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
@@ -88,6 +89,7 @@ import differential
 import etcd_suite
 import etcdctl_script
 import fencing
+import fleet
 import kubeadm
 import lasting_faults
 import members
@@ -304,6 +306,12 @@ def job_gateway(options):
     script = [python_with_etcd3(), HERE / "python" / "gateway.py"]
     with cluster(etcd(), options.port + 14, members=1) as theirs, cluster(options.binary, options.port + 16, members=1) as ours:
         yield "gateway", subprocess.run([*script, *theirs, *ours, str(options.seed), str(options.requests // 20)], timeout=1200).returncode == 0
+
+
+def job_fleet(options):
+    if options.fleet_pictures:
+        node("console")
+    return fleet.run(options.binary, options.port + 500, options.fleet_pictures)
 
 
 def job_console(options):
@@ -540,6 +548,7 @@ def quake(line, seconds, tail=None):
 JOBS = {"clients": job_clients, "secured": job_secured, "post-quantum": job_post_quantum, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "life": job_life, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": tikv_clients.job_bench, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
 JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorate, clients=lambda: go_program("history", "go", "./history"), suites=suites)
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
+JOBS["fleet"] = job_fleet
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
 JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
@@ -560,14 +569,14 @@ JOBS["lasting-faults"] = functools.partial(lasting_faults.job, etcd=etcd, paced=
 
 # These keep the processors busy, or check how soon something happens.
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
-         "quake-tikv", "balance", "recovery", "kubelets", "tenants", "kubeadm", "sharded", "restarts"}
+         "quake-tikv", "balance", "recovery", "kubelets", "tenants", "kubeadm", "sharded", "restarts", "fleet"}
 
 # Continuous integration runs these at every commit, and those of one turn, which .ci/turns chooses. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
 TURNS = {
     "clients": ["clients", "secured", "restarts", "differential"],
     "quake": ["quake", "broken"],
-    "modes": ["bft", "sites", "post-quantum"],
+    "modes": ["bft", "sites", "fleet", "post-quantum"],
     "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "lasting-faults", "members", "damage", "recovery", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
@@ -600,6 +609,7 @@ def main():
     parser.add_argument("--life-seeds", type=int, default=1, help="how many lives the job life lives, from --seed on")
     parser.add_argument("--otelcol", type=Path, help="an OpenTelemetry Collector, through which the monitoring job sends its traces")
     parser.add_argument("--recovery", action="append", choices=recovery.PARTS, help="a part of the recovery job")
+    parser.add_argument("--fleet-pictures", type=Path, metavar="DIR", help="the fleet job also checks the console in Chromium, and saves a picture of each stage")
     parser.add_argument("--kill-seconds", type=int, default=120)
     parser.add_argument("--quake-seconds", type=int, default=100, help="how long three members are shaken at least; five for a quarter of it")
     parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends; the gateway gets a twentieth as many")
