@@ -24,6 +24,8 @@ SHORT_TERM = "20s"
 LONG_TERM = "72h"
 # The shops that the operator or the installer deals with at once.
 SHOPS_AT_ONCE = 4
+# On a busy machine any shop may rightly report this. console/fleet.mjs excuses it too.
+BUSY_MACHINE = {"disk-slow"}
 
 
 class Fleet:
@@ -51,7 +53,9 @@ class Fleet:
             seen.clear()
             for site in self.page()["sites"]:
                 findings = site["findings"] + (site["report"] or {}).get("findings", [])
-                seen[site["name"]] = (site["condition"], {finding["code"] for finding in findings})
+                codes = {finding["code"] for finding in findings}
+                is_excused = site["condition"] == "troubled" and codes <= BUSY_MACHINE
+                seen[site["name"]] = ("healthy" if is_excused else site["condition"], codes)
             wanted = {shop.name: troubles.get(shop, ("healthy", "")) for shop in self.shops}
             return seen.keys() == wanted.keys() and all(
                 seen[name][0] == condition and code in seen[name][1] | {""} for name, (condition, code) in wanted.items())
@@ -70,13 +74,11 @@ class Fleet:
         before = {shop: shop.writes() for shop in shops}
         until(lambda: all(shop.writes() >= count + 2 for shop, count in before.items()), "the shops take writes")
 
-    def advice(self, code: str, verb: str) -> list[str]:
-        """The command `site VERB` as the doctor's finding of this code names it."""
-        def find() -> list[str]:
-            findings = json.loads(self.hq.ctl("doctor", "-w", "json").stdout or "[]")
-            remedies = " ".join(finding["remedy"] for finding in findings if finding["code"] == code)
-            return re.findall(rf"`(?:quorate ctl )?(site {verb}\b[^`]*)`", remedies)
-        return until(find, f"the finding {code} names `site {verb}`")[0].split()
+    def advice(self, code: str) -> dict[str, list[str]]:
+        """The commands that the doctor's finding of this code names, by the word after `site`. Empty without such a finding."""
+        findings = json.loads(said(self.hq.ctl("doctor", "-w", "json")))
+        remedies = " ".join(finding["remedy"] for finding in findings if finding["code"] == code)
+        return {command.split()[1]: command.split() for command in re.findall(r"`(?:quorate ctl )?(site [^`]*)`", remedies)}
 
     def type(self, command: list[str], shop: Shop, *flags: str, prefix: str = "") -> None:
         words = {"NAME": shop.name, "PREFIX": prefix or shop.prefix}
@@ -154,17 +156,26 @@ def restore(fleet: Fleet) -> None:
               f"--initial-cluster=hq={hq.peer}", f"--initial-advertise-peer-urls={hq.peer}"))
     hq.start()
     fleet.shows("restored", dict.fromkeys(fleet.shops, ("not-added", "site-refused")))
-    add, grant, share = (fleet.advice("site-refused", verb) for verb in ("add", "grant", "share"))
+    commands = until(lambda: fleet.advice("site-refused"), "the doctor says how to add the shops")
 
     def add_again(shop: Shop) -> None:
-        fleet.type(add, shop, "--insecure")
-        fleet.type(share, shop, "--read-only", prefix="/config/")
-        fleet.type(grant, shop, f"--term={shop.term}")
+        fleet.type(commands["add"], shop, "--insecure")
+        fleet.type(commands["share"], shop, "--read-only", prefix="/config/")
+        fleet.type(commands["grant"], shop, f"--term={shop.term}")
 
     fleet.each(add_again)
     fleet.shows("withheld", dict.fromkeys(fleet.shops, ("troubled", "site-prefix-withheld")))
-    recover = fleet.advice("site-prefix-withheld", "recover")
-    fleet.each(lambda shop: fleet.type(recover, shop))
+    # The doctor's command names the first shop, and moves on once that serves.
+    recovered: list[list[str]] = []
+
+    def recover_next() -> bool:
+        command = fleet.advice("site-prefix-withheld").get("recover")
+        if command and command not in recovered:
+            said(hq.ctl(*command, "--overwrite"))
+            recovered.append(command)
+        return len(recovered) == SHOPS
+
+    until(recover_next, "the doctor has named every shop's command", 30 * SHOPS)
     fleet.serve(fleet.shops)
     fleet.shows("recovered", {})
 

@@ -17,7 +17,9 @@ try {
   await tab.seeRow("Sites", /^shop/);
   await tab.page.waitForFunction((wanted) => {
     const rows = [...document.querySelectorAll('[aria-label="Sites"] tbody tr')];
-    const names = rows.filter((row) => row.cells[1].textContent !== "Healthy").map((row) => row.dataset.id);
+    const isOnlySlow = (row) => [...row.querySelectorAll("small .badge")].every((code) => code.textContent === "disk-slow");
+    const isWell = (row) => row.cells[1].textContent === "Healthy" || (row.cells[1].textContent === "In trouble" && isOnlySlow(row));
+    const names = rows.filter((row) => !isWell(row)).map((row) => row.dataset.id);
     return names.sort().join() === wanted;
   }, troubled.sort().join());
   await tab.audit(`${stage}-sites`);

@@ -30,7 +30,7 @@ fn renewal(site: &Cluster, report: Option<SiteReport>) -> SyncRequest {
 
 /// Returns whether the report was proposed.
 fn send(parent: &mut Cluster, mut request: SyncRequest, now_ms: u64) -> bool {
-    report::admit(parent, &mut request, now_ms, true);
+    report::admit(parent, &mut request, now_ms);
     parent.serve(&request, now_ms, usize::MAX);
     request.report.is_some()
 }
@@ -153,7 +153,9 @@ fn report_is_proposed_only_as_news_and_from_feature_level_8() {
     let (mut parent, site) = pair();
     let with = |code, severity| renewal(&site, Some(report_of(code, severity)));
     let mut early = with("a", Severity::Warning);
-    report::admit(&parent, &mut early, 1_000, false);
+    let mut older = parent.clone();
+    older.is_below_level_8 = true;
+    report::admit(&older, &mut early, 1_000);
     assert_eq!(early.report, None);
     assert!(send(&mut parent, with("a", Severity::Warning), 1_000));
     assert!(!send(&mut parent, with("a", Severity::Warning), 5_999));

@@ -43,17 +43,12 @@ impl SitesView for SitesPage {
             })
         };
         let grant = |grant: &PrefixGrant| {
-            let state = match (grant.is_releasing, grant.is_loaded) {
-                (true, _) => "releasing",
-                (false, true) => "active",
-                (false, false) => "loading",
-            };
             json!({
                 "prefix": text(&grant.prefix),
                 "site": grant.site,
                 "epoch": grant.epoch.to_string(),
                 "term_seconds": grant.term_ms / 1000,
-                "state": state,
+                "state": grant.state(),
             })
         };
         let holding = |held: &PrefixHolding| {
@@ -61,6 +56,8 @@ impl SitesView for SitesPage {
                 "prefix": text(&held.prefix),
                 "is_owned": held.is_owned,
                 "is_moving": held.load_from.is_some() || held.released_at.is_some(),
+                "is_contested": held.is_contested,
+                "is_withheld": !held.withheld_for.is_empty(),
             })
         };
         let link = |link: &LinkState| {

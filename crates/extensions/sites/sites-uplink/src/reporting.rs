@@ -1,17 +1,10 @@
-//! A site's report: its leader collects the findings of all members, and its parent admits them.
+//! At a site's leader, collects the findings of all members for the parent.
 
 use std::{sync::Arc, time::Duration};
 
 use quorate_duties::{HealthFinding, ProcessHealth};
-use quorate_etcd_api::{
-    backend::{Backend, ServerError},
-    examination::REPORT_QUESTION,
-};
-use quorate_etcd_kv::FEATURE_LEVEL_RECORDS;
-use quorate_sites::{
-    SyncRequest,
-    report::{self, SiteReport},
-};
+use quorate_etcd_api::{backend::Backend, examination::REPORT_QUESTION};
+use quorate_sites::report::SiteReport;
 
 use crate::SiteDriver;
 
@@ -40,12 +33,6 @@ impl SiteDriver {
     pub(crate) fn own_report(&self) -> Option<SiteReport> {
         let (report, collected_at) = self.collected.lock().clone()?;
         (self.runtime.elapsed(collected_at) < COLLECTION_LIFE).then_some(report)
-    }
-
-    /// At a parent: see [`report::admit`].
-    pub(crate) fn admit_report(&self, request: &mut SyncRequest) -> Result<(), ServerError> {
-        let may_store = self.handle.reader().feature_level()? >= FEATURE_LEVEL_RECORDS;
-        self.look(|view| report::admit(view, request, self.runtime.wall_ms(), may_store))
     }
 
     /// `None` without this member's own findings. They cover the members that do not answer.

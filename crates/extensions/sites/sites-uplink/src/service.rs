@@ -12,7 +12,7 @@ use quorate_sites::{
     Forwarded, LINK_BATCH_BYTES, LINK_PATH, LinkCall, LinkReply, LinkRequest, SITE_PREFIXES_MAX,
     SiteChange, SiteOutcome, SyncReply, SyncRequest, check_site_name,
     health::LinkFault,
-    parent,
+    parent, report,
     room::{self, QuotaUse, put_bytes},
 };
 use tonic::Status;
@@ -133,7 +133,7 @@ impl SiteDriver {
             tracing::warn!(site = request.site, "a site has seen a newer state of this cluster");
             return Ok(reply);
         }
-        self.admit_report(&mut request)?;
+        self.look(|view| report::admit(view, &mut request, self.runtime.wall_ms()))?;
         let (quota, incoming) =
             self.reserve(put_bytes(request.batches.iter().flat_map(|it| &it.writes)));
         let QuotaUse { used_bytes, quota_bytes, .. } = quota;

@@ -20,7 +20,7 @@ quorate_duties::finding_codes! {
 
     SITE_REFUSED = "site-refused",
         "The parent does not follow a site: it was never added, or one of the two was restored, wiped or started on an old copy. The site keeps its keys and serves none.",
-        "At the parent, run `quorate ctl site remove NAME --force` if it lists the site, then `site add NAME`, and grant and share the prefixes again. Keys that differ arrive as stranded writes.";
+        "At the parent, run `quorate ctl site remove NAME --force` if it lists the site, then `site add NAME`, `site grant PREFIX NAME` and `site share PREFIX NAME` with the flags that they had before. Keys that differ arrive as stranded writes.";
 
     SITE_KEEPS_KEYS = "site-keeps-keys",
         "A site has keys from before its parent stopped following it. They may be the only copy.",

@@ -125,14 +125,14 @@ impl SiteReport {
 }
 
 /// At a parent, before `request` is proposed: bounds its report, or takes it out if it is no news.
-/// `may_store` is false while a member may run a release that would not store the report.
-pub fn admit(view: &dyn SiteView, request: &mut SyncRequest, now_ms: u64, may_store: bool) {
+/// Below feature level 8 it is always taken out, since a member of release 0.5.0 stores none.
+pub fn admit(view: &dyn SiteView, request: &mut SyncRequest, now_ms: u64) {
     let is_news = |report: &SiteReport| {
         load::<SiteReport>(view, &key(&request.site)).is_none_or(|stored| {
             now_ms.abs_diff(stored.heard_ms) >= REPORT_REFRESH_MS || !stored.has_same_codes(report)
         })
     };
-    let report = request.report.take().filter(|_| may_store);
+    let report = request.report.take().filter(|_| view.has_standing_grants());
     request.report = report.map(SiteReport::bounded).filter(is_news);
 }
 

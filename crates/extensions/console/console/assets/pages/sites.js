@@ -13,7 +13,7 @@ import { badge, card, empty, heading, note, polled, prose, rootOnly, stat, table
  * @typedef {{condition: string, findings: Finding[], report: Report | null}} Health
  * @typedef {Linked & Health & {stranded_writes: number, caches: string[]}} SiteRow
  * @typedef {{prefix: string, site: string, epoch: string, term_seconds: number, state: string}} GrantRow
- * @typedef {{prefix: string, is_owned: boolean, is_moving: boolean}} HoldingRow
+ * @typedef {{prefix: string, is_owned: boolean, is_moving: boolean, is_contested: boolean, is_withheld: boolean}} HoldingRow
  * @typedef {Linked & {refusal: string, backlog_bytes_max: number, holdings: HoldingRow[]}} OwnLink
  */
 
@@ -105,7 +105,7 @@ function findingsOf({ findings, report }, isKnown) {
     const line = ({ code, severity }, text) => h("small.prose", badge(severity === "critical" ? "bad" : "warn", code), " ", text);
     return [
         findings.map((it) => line(it, prose(it.what))),
-        report?.findings.map((it) => line(it, `At the site, ${duration(report.age_seconds)} ago: ${it.what}`)),
+        report?.findings.map((it) => line(it, `Reported ${duration(report.age_seconds)} ago, by ${it.what}`)),
         report?.omitted > 0 && h("small", `And ${whole(report.omitted)} more.`),
         !report && isKnown && h("small", "The site's own findings are not reported."),
     ];
@@ -120,6 +120,12 @@ function contact(silentSeconds) {
     return isHeard(silentSeconds) ? badge("good", "up") : badge("bad", `silent for ${duration(silentSeconds)}`);
 }
 
+/** @type {(held: HoldingRow) => Node} */
+function holdingState({ is_contested, is_withheld, is_moving }) {
+    if (is_contested || is_withheld) return badge("bad", is_contested ? "contested" : "withheld");
+    return is_moving ? badge("warn", "moving") : badge("good", "loaded");
+}
+
 /**
  * @param {OwnLink} link
  * @returns {unknown[]}
@@ -130,7 +136,7 @@ function ownLink(link) {
     const held = link.holdings.map((it) => [
         h("code", it.prefix),
         it.is_owned ? "owned" : "cached",
-        it.is_moving ? badge("warn", "moving") : badge("good", "loaded"),
+        holdingState(it),
     ]);
     return [
         link.refusal ? warning(prose(link.refusal)) : null,

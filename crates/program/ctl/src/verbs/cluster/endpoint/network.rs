@@ -64,7 +64,8 @@ pub(crate) fn figures(link: &PeerLink) -> [String; 4] {
     // The peer has never been heard from.
     let is_unknown = !connected && phi_milli == 0;
     let phi = format!("{}.{}", phi_milli / 1000, phi_milli / 100 % 10);
-    let trip = if round_trip_ns == 0 { "-".to_owned() } else { time(round_trip_ns) };
+    // The round trip of a closed connection is not the present one.
+    let trip = if round_trip_ns == 0 || !connected { "-".to_owned() } else { time(round_trip_ns) };
     [
         trip,
         time(jitter_ns),
