@@ -1,7 +1,7 @@
-//! The room that forwarded writes take at a parent, and caches at a site.
+//! The room that forwarded writes take at a parent, and caches and tenants at a site.
 
 use quorate_sites::{
-    Absorption, CacheRoom, KeyWrite, SiteChange, SiteSpan, SiteView,
+    Absorption, BacklogShares, CacheRoom, KeyWrite, SiteChange, SiteSpan, SiteView,
     room::{QuotaUse, put_bytes},
     site,
 };
@@ -9,7 +9,7 @@ use quorate_sites::{
 use crate::{
     cluster::{Cluster, about},
     mishaps::sync_repeatedly,
-    tests::pair,
+    tests::{enrolment, pair},
 };
 
 /// A write that counts 100 bytes.
@@ -24,6 +24,35 @@ fn forwarded_puts_stop_at_the_parents_reserve() {
     };
     assert!(admits(800, false, write(0, 0)) && !admits(801, false, write(0, 0)));
     assert!(!admits(0, true, write(0, 0)) && admits(2_000, true, KeyWrite::delete("c/0")));
+}
+
+#[test]
+fn tenant_stops_at_its_part_of_a_backlog_that_is_half_full() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, enrolment("a".into(), 12_800));
+    site.sync(&mut parent, 1);
+    let mut shares = BacklogShares::default();
+    // The number of puts of 100 bytes that the site takes for a key, up to 100.
+    let mut fill = |site: &mut Cluster, tenants: [&'static str; 2], key: &'static str| {
+        let write = KeyWrite::put(key, vec![0; 63]);
+        let is_taken = |_: &u8| {
+            shares.exhausted(site, tenants.map(Into::into).into(), [&write.key]).is_none()
+                && site.change(write.clone(), 1).is_ok()
+        };
+        (0..100).take_while(is_taken).count()
+    };
+    let tenants = ["p/a/", "p/b/"];
+    assert_eq!(fill(&mut site, tenants, "p/a/1"), 65);
+    assert_eq!(fill(&mut site, tenants, "p/b/1"), 33);
+    assert_eq!(fill(&mut site, ["p/b/", "p/c/"], "p/b/1"), 0);
+    assert_eq!(fill(&mut site, tenants, "p/c/1"), 30, "keys without a quota have the rest");
+    // The parent takes the oldest 40 writes.
+    for _ in 0..40 {
+        let request = site::request(&site, 1, true, 0).unwrap();
+        let reply = parent.serve(&request, 1, 0);
+        site.apply(1, SiteChange::Absorb(Absorption::of(&request, reply)));
+    }
+    assert_eq!(["p/a/1", "p/b/1"].map(|key| fill(&mut site, tenants, key)), [8, 0]);
 }
 
 /// A site with a quota of 1,600 bytes that caches `c/`.

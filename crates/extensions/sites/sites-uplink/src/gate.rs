@@ -190,6 +190,7 @@ impl SiteDriver {
                 wish.map(|wish| self.answer(&wish, receipt)).transpose()?;
                 return Ok(WriteRoute::Forwarded(Box::new(reply)));
             }
+            KeyLocation::Site(_) if command.takes_space() => self.check_backlog_share(&spans)?,
             KeyLocation::Parent | KeyLocation::Site(_) => {}
         }
         let mut level = Consistency::Site;

@@ -4,7 +4,7 @@
 //! - `service`: what a parent answers its sites; `parent_client`: how a site calls it;
 //! - `grpc_link`: those calls over a socket;
 //! - `tasks`: a site's exchange, the end of terms, and the reports of counts;
-//! - `room`: the space that sites take at a parent, and caches at a site;
+//! - `room`: the space that sites take at a parent, and caches and tenants at a site;
 //! - `duties`, `metrics`: what the member reports of all this; `reporting`: what a site reports
 //!   to its parent.
 //!
@@ -37,7 +37,7 @@ use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, auth::Caller};
 use quorate_etcd_server::Handle;
 use quorate_sites::{
-    ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView, report::SiteReport,
+    BacklogShares, ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView, report::SiteReport,
 };
 use quorate_tasks::{Moment, Runtime, TaskThread};
 use tokio::sync::watch;
@@ -69,6 +69,7 @@ pub struct SiteDriver {
     version: watch::Sender<u64>,
     /// At a parent: the size of the sites' puts that are admitted and not yet applied.
     incoming_bytes: AtomicU64,
+    backlog_shares: Mutex<BacklogShares>,
     observed: Mutex<Observed>,
     /// At a site: its members' findings, and when they were asked.
     collected: Mutex<Option<(SiteReport, Moment)>>,
@@ -94,6 +95,7 @@ impl SiteDriver {
             counts: Mutex::default(),
             version: watch::Sender::new(0),
             incoming_bytes: AtomicU64::new(0),
+            backlog_shares: Mutex::default(),
             observed: Mutex::default(),
             collected: Mutex::default(),
         });

@@ -6,9 +6,11 @@ use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_sites::{
-    CacheRoom, Forwarded, SiteChange, SiteOutcome, fits_quotas,
+    BacklogShares, CacheRoom, Forwarded, ReadSites, SiteChange, SiteOutcome, SiteSpan, fits_quotas,
     room::{QuotaUse, put_bytes},
+    shown, site,
 };
+use tonic::Code;
 
 use crate::SiteDriver;
 
@@ -56,6 +58,29 @@ impl SiteDriver {
             return Ok(SiteOutcome::over_quota());
         }
         self.commit(None, SiteChange::Forward(request)).await
+    }
+
+    /// At a site, refuses puts under a tenant's prefix that has used up its part of the backlog.
+    pub(crate) fn check_backlog_share(&self, spans: &[SiteSpan]) -> Result<(), ServerError> {
+        let reader = self.handle.reader();
+        let mut quotas = reader.auth().tenants().quotas().peekable();
+        if quotas.peek().is_none()
+            || !reader.sites(site::link)?.as_ref().is_some_and(BacklogShares::is_scarce)
+        {
+            return Ok(());
+        }
+        let tenants = quotas.filter_map(|usage| Some(usage.quota?.prefix)).collect();
+        let keys = spans.iter().map(|span| &span.start);
+        let mut shares = self.backlog_shares.lock();
+        let Some(prefix) = reader.sites(|view| shares.exhausted(view, tenants, keys))? else {
+            return Ok(());
+        };
+        let text = format!(
+            "backlog of the site is full for {}: restore the uplink, or run `quorate ctl site add \
+             NAME --backlog-bytes BYTES` at the parent",
+            shown(&prefix)
+        );
+        Err(ServerError::Sites(Code::ResourceExhausted, text))
     }
 
     /// At a site's leader, compacts the history if its caches need the room.

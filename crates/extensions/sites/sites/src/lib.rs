@@ -28,6 +28,7 @@
 //! This crate knows no Raft, clock, socket or revision history. Its state lies behind
 //! [`SiteSpace`], which [`RULES`] connects to etcd's key space. Format: `docs/formats/sites.md`.
 
+mod backlog_shares;
 mod cache_room;
 pub mod codes;
 mod command;
@@ -48,6 +49,7 @@ mod space;
 mod span;
 pub mod term;
 
+pub use backlog_shares::BacklogShares;
 pub use cache_room::CacheRoom;
 pub use command::{SiteChange, SiteCommand, SiteOutcome, apply};
 pub use consistency::{

@@ -115,3 +115,35 @@ fn stranded_write_is_recovered_under_a_new_grant() {
     at_last(&hq, "site recover shop --overwrite --regrant --command-timeout=60s");
     assert_eq!(at_last(&shop, "get /shop/sale --print-value-only").trim(), "4.50");
 }
+
+#[test]
+fn quotas_and_reserves_bound_what_crosses_the_link_or_waits_for_it() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let (parent, hq) = member(home, "hq", "--quota-backend-bytes=12000000");
+    let flags = format!("--site-parent=shop={hq} --quota-backend-bytes=4000000");
+    let (_site, shop) = member(home, "shop", &flags);
+    at_last(&hq, "site add shop --insecure --backlog-bytes=1000");
+    at_last(&hq, "site share /c/ shop");
+    at_last(&hq, "site grant /shop/ shop --command-timeout=60s");
+    for (place, prefix) in [(&hq, "/c/hq/"), (&shop, "/c/shop/")] {
+        at_last(place, &format!("quota set {prefix} --keys=1"));
+        at_last(&shop, &format!("put {prefix}1 v"));
+        let said = fed(home, &shop, &format!("put {prefix}2 v"), b"").unwrap();
+        assert!(said.contains("database space exceeded"), "{said}");
+    }
+
+    // The versions of one key add up to more than the site's quota, and then to the parent's.
+    let is_refused = |said: String| said.contains("the parent has no room for sites");
+    let mut puts = (0..40).map(|version| fed(home, &shop, "put /c/large", &vec![version; 400_000]));
+    assert!(puts.any(|said| said.is_some_and(is_refused)));
+    assert_eq!(fed(home, &hq, "put /c/last seen", b""), None);
+    until_said(&shop, "get /c/last --consistency=s", "seen");
+
+    drop(parent);
+    at_last(&shop, "quota set /shop/red/ --keys=9");
+    assert_eq!(fed(home, &shop, "put /shop/red/1", &[0; 600]), None);
+    let said = fed(home, &shop, "put /shop/red/1 v", b"").unwrap();
+    assert!(said.contains("backlog of the site is full for"), "{said}");
+    assert_eq!(fed(home, &shop, "put /shop/sale 2", b""), None);
+}
