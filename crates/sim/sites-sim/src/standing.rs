@@ -3,8 +3,8 @@
 use prost::Message;
 use quorate_duties::HealthReport;
 use quorate_sites::{
-    KeyWrite, PrefixGrant, PrefixHolding, PrefixOrder, SiteChange, SiteSpace, SiteSpan, capture,
-    health, locate, parent, site,
+    KeyWrite, PrefixGrant, PrefixHolding, PrefixOrder, SiteChange, SiteSpace, SiteSpan, SiteView,
+    capture, health, locate, parent, site,
 };
 
 use crate::{
@@ -226,6 +226,34 @@ fn stranded_writes_of_another_site_keep_only_their_prefix_closed() {
 }
 
 #[test]
+fn keys_that_another_site_still_keeps_hold_a_grant_until_they_are_fetched_or_given_up() {
+    let fetch = SiteChange::Share(about("p/", "a"));
+    let give_up = [SiteChange::Discard(about("p/", "a")), SiteChange::Remove(about("", "a"))];
+    for order in give_up.into_iter().chain([fetch.clone()]) {
+        let (mut parent, mut site) = restored_pair(revoke("p/", true));
+        let mut other = Cluster::site_of(&mut parent, "b", 1);
+        sync_repeatedly(&mut site, &mut parent);
+        assert_eq!(parent.row(b"wa").unwrap(), b"\x0a\x01a\x12\x08\x0a\x02p/\x12\x02p0"[..]);
+        parent.apply(1, grant("p/", "b", 0));
+        parent.apply(1, grant("q/", "b", 0));
+        overwrite(&mut parent);
+        sync_repeatedly(&mut other, &mut parent);
+        assert_eq!(["p/k", "q/k"].map(|key| serves(&other, key)), [false, true]);
+        parent.apply(1, order.clone());
+        for is_full in [true, false].into_iter().filter(|_| order == fetch) {
+            parent.is_full = is_full;
+            sync_repeatedly(&mut site, &mut parent);
+            sync_repeatedly(&mut other, &mut parent);
+            assert!(!serves(&other, "p/k"));
+        }
+        overwrite(&mut parent);
+        sync_repeatedly(&mut other, &mut parent);
+        assert!(serves(&other, "p/k") && parent.row(b"wa").is_none());
+        assert_eq!(other.get(b"p/k").unwrap(), if order == fetch { "20" } else { "10" });
+    }
+}
+
+#[test]
 fn old_copy_of_a_parent_closes_a_running_grant_for_a_recovery() {
     let (mut parent, mut site) = pair();
     let mut copy = parent.clone();
@@ -289,6 +317,8 @@ fn clusters_below_level_8_store_no_new_field() {
 
     let (mut parent, mut site) = restored_pair(revoke("p/", true));
     parent.is_below_level_8 = true;
+    sync_repeatedly(&mut site, &mut parent);
+    assert_eq!(parent.row(b"wa"), None);
     parent.apply(1, grant("p/", "a", 0));
     sync_repeatedly(&mut site, &mut parent);
     assert_eq!((state(&parent), serves(&site, "p/k")), (Some("active"), true));

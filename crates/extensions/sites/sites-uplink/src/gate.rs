@@ -97,7 +97,7 @@ impl SiteDriver {
                     (ticket.level, ticket.receipt, ticket.location) = (level, receipt, location);
                     return Ok(ticket);
                 }
-                Ok(Err(error)) => last_error = error,
+                Ok(Err(error)) => last_error = self.explain(&ticket.spans, error),
                 Err(_) => {
                     last_error =
                         unavailable(format!("no current copy of the keys within {patience:?}"));
@@ -169,7 +169,8 @@ impl SiteDriver {
             self.handle.read_barrier().await?;
             location = find()?;
         }
-        let location = location.map_err(RequestError::Site)?;
+        let location =
+            location.map_err(|refusal| self.explain(&spans, RequestError::Site(refusal).into()))?;
         let receipt = Receipt::current(&location);
         match &location {
             KeyLocation::Granted { owners, is_one_owner: true, .. } => {
@@ -205,6 +206,23 @@ impl SiteDriver {
         }
         let ticket = SiteTicket { spans, location: Some(location), level, receipt, is_write: true };
         Ok(WriteRoute::Here(Some(self.confirm(ticket, wish))))
+    }
+
+    /// Adds the cause to the refusal of a prefix that waits for an operator.
+    fn explain(&self, spans: &[SiteSpan], error: ServerError) -> ServerError {
+        let ServerError::Request(RequestError::Site(refusal @ SiteRefusal::Moving)) = error else {
+            return error;
+        };
+        let holdings = self.look(site::link).ok().flatten().unwrap_or_default().holdings;
+        let cause = match holdings
+            .iter()
+            .find(|it| spans.iter().any(|span| span.overlaps(&it.prefix)))
+        {
+            Some(held) if held.is_contested => "the parent has written it since its grant lapsed",
+            Some(held) if !held.withheld_for.is_empty() => "its newest values may be set aside",
+            _ => return error,
+        };
+        unavailable(format!("{refusal}, since {cause}: see `quorate ctl doctor`"))
     }
 
     /// Refuses a request in a cluster that is to be a site and is none yet.

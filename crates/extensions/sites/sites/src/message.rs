@@ -69,6 +69,9 @@ pub struct SyncRequest {
     /// The feeds of caches that have no room at the site. The reply need not carry their keys.
     #[prost(uint64, repeated, tag = "30")]
     pub paused_feeds: Vec<u64>,
+    /// The [kept](KeptSpan) keys that the site owned.
+    #[prost(message, repeated, tag = "31")]
+    pub kept: Vec<SiteSpan>,
 }
 
 /// The net effect of a site's backlog on its keys, up to its last deletion.

@@ -12,17 +12,20 @@ struct Outage<'a> {
     site: &'a str,
     term_ms: u64,
     is_lapsed: bool,
+    /// A parent below feature level 8 has ended the grant, so there is none to revoke.
+    is_ended: bool,
     withheld_for: &'a str,
 }
 
 pub(crate) fn examine_site(link: &LinkState, report: &mut HealthReport) {
-    let held = link.holdings.iter().map(|held| (held, held.is_contested));
+    let held = link.holdings.iter().map(|held| (held, false));
     let all = held.chain(link.expired.iter().map(|held| (held, true)));
-    let outages = all.map(|(held, is_lapsed)| Outage {
+    let outages = all.map(|(held, is_ended)| Outage {
         prefix: &held.prefix,
         site: &link.name,
         term_ms: held.term_ms,
-        is_lapsed,
+        is_lapsed: held.is_contested || is_ended,
+        is_ended,
         withheld_for: &held.withheld_for,
     });
     examine(&outages.collect::<Vec<_>>(), Severity::Critical, report);
@@ -40,6 +43,7 @@ pub(crate) fn examine_parent(grants: &[PrefixGrant], report: &mut HealthReport) 
         site: &grant.site,
         term_ms: grant.term_ms,
         is_lapsed: grant.is_contested,
+        is_ended: false,
         withheld_for: &grant.withheld_for,
     });
     examine(&outages.collect::<Vec<_>>(), Severity::Warning, report);
@@ -64,7 +68,8 @@ fn examine(outages: &[Outage<'_>], severity: Severity, report: &mut HealthReport
     let withheld: Vec<_> =
         outages.iter().filter(|it| !it.is_lapsed && !it.withheld_for.is_empty()).collect();
     let finding = |(first, names): (&&Outage<'_>, String)| -> HealthFinding {
-        let what = format!("Prefixes are not served while they have stranded writes: {names}.");
+        let what =
+            format!("Prefixes are not served while their newest values may be set aside: {names}.");
         codes::SITE_PREFIX_WITHHELD.finding(severity, what).with_remedy(first.recovering())
     };
     report.check("withheld prefixes", withheld.first().zip(names(&withheld)).map(finding));
@@ -81,17 +86,25 @@ impl Outage<'_> {
             ms => format!("{ms}ms"),
         };
         let grant = command(&format!("grant --term {term}"), &[self.prefix, self.site.as_bytes()]);
-        let revoke = command("revoke", &[self.prefix]);
+        let keep = if self.is_ended {
+            command("share --read-only", &[self.prefix, self.site.as_bytes()])
+        } else {
+            command("revoke", &[self.prefix])
+        };
         format!(
-            "At the parent, run {grant} to give the prefix back to the site, or {revoke} to keep it."
+            "At the parent, run {grant} to give the prefix back to the site, or {keep} to keep it."
         )
     }
 
     fn recovering(&self) -> String {
         let [list, recover, discard] = ["stranded", "recover", "discard"]
             .map(|verb| command(verb, &[self.withheld_for.as_bytes(), self.prefix]));
+        // Another site may still keep its values, which only a load sends.
+        let share = command("share --read-only", &[self.prefix, self.withheld_for.as_bytes()]);
+        let fetch = format!(" If none is listed, fetch them with {share}.");
+        let fetch = if self.withheld_for == self.site { "" } else { &fetch };
         format!(
-            "At the parent, review them with {list}. Apply them with {recover}, adding --overwrite \
+            "At the parent, review them with {list}.{fetch} Apply them with {recover}, adding --overwrite \
              if they are newer than the parent's keys. Delete the rest with {discard}."
         )
     }

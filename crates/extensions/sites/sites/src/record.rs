@@ -26,6 +26,8 @@ pub(crate) const LINK: u8 = b'l';
 pub(crate) const BACKLOG: u8 = b'b';
 /// [`KeptSpan`] by its first key.
 pub(crate) const KEPT: u8 = b'k';
+/// [`KeptAtSite`] by the site's name.
+pub(crate) const KEPT_AT_SITE: u8 = b'w';
 /// [`DeletionLog`] by prefix.
 pub(crate) const DELETION_LOG: u8 = b'd';
 /// The revision of a deletion, by its log and its key's checksum.
@@ -168,6 +170,17 @@ pub struct KeptSpan {
     pub is_complete: bool,
 }
 
+/// At a parent: keys that a site owned under an earlier enrolment, and still keeps.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct KeptAtSite {
+    /// The site.
+    #[prost(string, tag = "1")]
+    pub site: String,
+    /// The keys.
+    #[prost(message, repeated, tag = "2")]
+    pub spans: Vec<SiteSpan>,
+}
+
 /// A prefix whose deletions a parent remembers beyond compactions.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct DeletionLog {
@@ -243,7 +256,7 @@ pub struct PrefixGrant {
     /// The site may load the prefix, and may not serve it yet.
     #[prost(bool, tag = "12")]
     pub is_closed: bool,
-    /// The site whose stranded writes alone keep it closed; empty: none.
+    /// The site whose stranded writes or kept keys alone keep it closed; empty: none.
     #[prost(string, tag = "13")]
     pub withheld_for: String,
 }

@@ -52,6 +52,11 @@ pub fn request(
         may_exceed_quota: false,
         paused_feeds: Vec::new(),
         report: None,
+        kept: kept::with_keys(view)
+            .into_iter()
+            .filter(|it| it.is_complete)
+            .map(|it| it.span)
+            .collect(),
     })
 }
 

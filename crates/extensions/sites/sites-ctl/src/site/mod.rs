@@ -217,8 +217,8 @@ pub async fn grant(
     let grant = wait(session, &prefix, |grant| grant.is_some_and(is_ready)).await?;
     if let Some(other) = grant.map(|it| it.withheld_for).filter(|it| !it.is_empty()) {
         output::complain(format_args!(
-            "site {site} does not serve {} until the stranded writes of site {other} under it are \
-             recovered or discarded: see `quorate ctl site stranded {other}`",
+            "site {site} does not serve {} until the values that site {other} has set aside are \
+             recovered or discarded: `quorate ctl doctor` has the commands",
             shown(&prefix)
         ));
     }

@@ -112,6 +112,9 @@ fn stranded_write_is_recovered_under_a_new_grant() {
     at_last(&hq, "site add shop --insecure");
     at_last(&hq, "site grant /shop/ shop");
     until_said(&hq, "site stranded shop", "PUT, /shop/sale, 4.50");
+    until_said(&shop, "site status", "/shop/, withheld");
+    let said = fed(home.path(), &shop, "put /shop/sale 9", b"").unwrap();
+    assert!(said.contains("its newest values may be set aside"), "{said}");
     at_last(&hq, "site recover shop --overwrite --regrant --command-timeout=60s");
     assert_eq!(at_last(&shop, "get /shop/sale --print-value-only").trim(), "4.50");
 }

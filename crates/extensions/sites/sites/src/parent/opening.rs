@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use quorate_probe::rare;
 
-use super::{announce, grants, grants_in, next_id, stranded};
+use super::{announce, grants, grants_in, kept_keys, next_id, stranded};
 use crate::{
     KeyWrite, PrefixGrant, PrefixHolding, SiteRecord, SiteSpace, SiteSpan, SyncRequest, prefix_end,
 };
@@ -27,9 +27,12 @@ pub(super) fn is_delivered(site: &SiteRecord, request: &SyncRequest, held: &Pref
     site.delivered.seq >= held.awaited_seq.unwrap_or(request.last.seq)
 }
 
-/// Opens a closed grant whose site has loaded and delivered all, unless writes are stranded there.
+/// Opens a closed grant whose site has loaded and delivered all, unless writes are stranded there
+/// or another site keeps keys of it.
 pub(super) fn try_open(space: &mut dyn SiteSpace, mut grant: PrefixGrant) {
-    let withheld_for = stranded::first_site_under(space, &grant.prefix).unwrap_or_default();
+    let withheld_for = stranded::first_site_under(space, &grant.prefix)
+        .or_else(|| kept_keys::first_site_under(space, &grant.prefix, &grant.site))
+        .unwrap_or_default();
     rare!("stranded writes keep a grant closed", !withheld_for.is_empty());
     if withheld_for.is_empty() || withheld_for != grant.withheld_for {
         grant.is_closed = !withheld_for.is_empty();

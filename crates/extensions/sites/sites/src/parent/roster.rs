@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{announce, feeds, grants, head, known_site, prefix_of, save_site, site, stranded};
+use super::{
+    announce, feeds, grants, head, kept_keys, known_site, prefix_of, save_site, site, stranded,
+};
 use crate::{
     AccessCount, AccessReport, BACKLOG_BYTES_DEFAULT, PREFIX_BYTES_MAX, PrefixOrder,
     SITE_PREFIXES_MAX, SITES_MAX, SiteEnrolment, SiteRecord, SiteSpace, check_site_name,
@@ -57,6 +59,7 @@ pub(crate) fn remove(
     for share in &record.shares {
         feeds::unshare(space, name, &share.prefix)?;
     }
+    kept_keys::give_up(space, name, &Bytes::new());
     space.delete_row(&row_key(SITE, &[name.as_bytes()]));
     crate::report::delete(space, name);
     announce(space, |head| head.sites -= 1);

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_probe::rare;
 
-use super::{deletions, feeds, grants_in, known_site, opening, save_site};
+use super::{deletions, feeds, grants_in, kept_keys, known_site, opening, save_site};
 use crate::{
     KeyWrite, ListedWrites, PrefixOrder, SiteBug, SiteOutcome, SiteRecord, SiteSpace, SiteSpan,
     SiteView, WriteListing,
@@ -126,6 +126,9 @@ pub(crate) fn resolve(
     }
     if recovers && space.is_full() {
         return Err("the parent is out of space: compact it, or raise its quota".to_owned());
+    }
+    if !recovers {
+        kept_keys::give_up(space, &site.name, &order.prefix);
     }
     let (rows, has_more) = part(space, &site.name, &order.prefix, &order.from);
     rare!("recovery takes several parts", has_more);

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_probe::rare;
 
-use super::{feeds, grants, grants_in, lag_ms, lapses, opening, roster, save_site, site, stranded};
+use super::{
+    feeds, grants, grants_in, kept_keys, lag_ms, lapses, opening, roster, save_site, site, stranded,
+};
 use crate::{
     ChangeBatch, KeyWrite, LoadPage, PrefixHolding, PrefixOffer, SiteBug, SiteRecord, SiteSpace,
     SiteSpan, SiteView, SyncReply, SyncRequest, prefix_end, term::CLOCK_SKEW_MS,
@@ -23,6 +25,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
     if site.incarnation == 0 {
         (site.incarnation, site.delivered) = (request.incarnation, request.acked);
         site.orphans_until = request.last.seq;
+        kept_keys::begin(space, request);
     }
     if site.incarnation != request.incarnation {
         rare!("request is of another incarnation");
@@ -58,6 +61,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
     (site.backlog_writes, site.backlog_bytes) = left;
     save_site(space, &site);
     crate::report::store(space, request, now_ms);
+    kept_keys::follow(space, &site, request);
     for held in request.holdings.iter().filter(|held| held.is_owned) {
         take_holding(space, &site, request, held, now_ms);
     }
