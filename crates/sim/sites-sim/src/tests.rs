@@ -43,13 +43,16 @@ fn each_write_is_delivered_or_stranded_once() {
     assert!(puts > 2_000, "{puts}");
 }
 
+/// Seeds that have failed.
+const FAILED_OPERATIONS: [u64; 1] = [2139];
+
 #[test]
 fn every_prefix_serves_after_an_operators_acts() {
     let run = |seed| {
         operations::run(operations::Plan::new(seed, None))
             .unwrap_or_else(|it| panic!("{seed}: {it}"))
     };
-    let remedies: usize = (0..cases(30, 200)).map(run).sum();
+    let remedies: usize = (0..cases(30, 200)).chain(FAILED_OPERATIONS).map(run).sum();
     assert!(remedies > 10, "{remedies}");
 }
 

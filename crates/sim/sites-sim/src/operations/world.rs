@@ -385,7 +385,11 @@ impl World {
                 continue;
             }
             let record = parent::site(&self.parent.cluster, name).unwrap_or_default();
-            let is_followed = site::link(&site.cluster).is_some_and(|it| it.nonce == record.nonce);
+            // An old copy of the parent has writes that were decided since, until the site hears of it.
+            let is_followed = site::link(&site.cluster).is_some_and(|link| {
+                link.nonce == record.nonce
+                    && link.followed.unwrap_or_default().renewals <= record.renewals
+            });
             let stranded = self.parent.cluster.stranded(name).into_iter().filter(|_| is_followed);
             let aside = stranded.chain(site.cluster.backlog());
             let last: BTreeMap<_, _> = aside.map(|it| (it.key, number_of(&it.value))).collect();
