@@ -44,7 +44,7 @@ fn tenant_stops_at_its_part_of_a_backlog_that_is_half_full() {
     let tenants = ["p/a/", "p/b/"];
     assert_eq!(fill(&mut site, tenants, "p/a/1"), 65);
     assert_eq!(fill(&mut site, tenants, "p/b/1"), 33);
-    assert_eq!(fill(&mut site, ["p/b/", "p/c/"], "p/b/1"), 0);
+    assert_eq!(fill(&mut site, ["p/", "q/"], "p/c/1"), 0, "the quotas have changed");
     assert_eq!(fill(&mut site, tenants, "p/c/1"), 30, "keys without a quota have the rest");
     // The parent takes the oldest 40 writes.
     for _ in 0..40 {
@@ -182,5 +182,48 @@ fn overfull_site_takes_only_changes_that_halve_their_keys() {
         (0..15).for_each(|_| cache.site.sync(&mut cache.parent, 1));
         cache.change(KeyWrite::put("c/00", vec![2; value_bytes]));
         assert_eq!(cache.site.get(b"c/00").unwrap()[0] == 2, is_taken);
+    }
+}
+
+#[test]
+fn halving_change_does_not_take_a_site_past_seven_eighths() {
+    let mut cache = Cache::new();
+    cache.change(write(0, 1));
+    cache.room.note_compaction();
+    cache.site.history_bytes = 1_290;
+    cache.change(KeyWrite::put("c/00", "2"));
+    assert_eq!((cache.site.get(b"c/00").unwrap()[0], cache.compactions), (1, 1));
+    cache.run();
+    assert_eq!(cache.site.get(b"c/00").unwrap(), "2");
+}
+
+#[test]
+fn new_leader_compacts_a_site_that_is_nearly_full() {
+    for (history_bytes, compactions) in [(1_400, 0), (1_401, 1)] {
+        let mut cache = Cache::new();
+        cache.site.history_bytes = history_bytes;
+        cache.exchange(1);
+        assert_eq!(cache.compactions, compactions);
+    }
+}
+
+#[test]
+fn changes_of_one_reply_add_up_unless_their_keys_are_not_loaded() {
+    for (is_loading, taken) in [(false, 12), (true, 20)] {
+        let mut cache = Cache::new();
+        cache.parent.limits.batch_bytes = 1 << 20;
+        let mut request = site::request(&cache.site, 1, true, 0).unwrap();
+        if is_loading {
+            request.holdings[0].id = 0;
+            let mut reply = cache.parent.serve(&request, 1, 0);
+            reply.offers[0].page = None;
+            cache.site.apply(1, SiteChange::Absorb(Absorption::of(&request, reply)));
+            request = site::request(&cache.site, 1, true, 0).unwrap();
+        }
+        (0..20).for_each(|number| cache.parent.change(write(number, 1), 1).unwrap());
+        let mut reply = cache.parent.serve(&request, 1, 1 << 20);
+        let quota = cache.quota();
+        cache.room.admit(&cache.site, &request, &mut reply, quota, 0);
+        assert_eq!(reply.offers[0].batches.len(), taken);
     }
 }

@@ -3,8 +3,8 @@
 use prost::Message;
 use quorate_duties::HealthReport;
 use quorate_sites::{
-    KeyWrite, PrefixGrant, PrefixHolding, PrefixOrder, SiteChange, SiteSpace, SiteSpan, SiteView,
-    capture, health, locate, parent, site,
+    Absorption, KeyWrite, PrefixGrant, PrefixHolding, PrefixOrder, SiteChange, SiteSpace, SiteSpan,
+    SiteView, capture, health, locate, parent, site,
 };
 
 use crate::{
@@ -296,6 +296,102 @@ fn lagging_cache_loads_again_while_the_backlog_waits() {
     parent.is_full = true;
     sync_repeatedly(&mut site, &mut parent);
     assert!(serves(&site, "c/k") && site.get(b"c/k").is_some());
+}
+
+#[test]
+fn late_writes_neither_close_a_running_grant_nor_are_recovered_under_it() {
+    // A stranded write of the owner, and a value that another site sets aside.
+    let (mut parent, mut site) = pair();
+    put(&mut site, "p/k", "1");
+    parent.is_below_level_8 = true;
+    parent.apply(1, revoke("p/", true));
+    parent.apply(1, grant("p/", "a", 0));
+    parent.is_below_level_8 = false;
+    site.sync(&mut parent, 1);
+    let (mut restored, mut former) = restored_pair(SiteChange::Share(about("p/", "a")));
+    let mut other = Cluster::site_of(&mut restored, "b", 1);
+    restored.apply(1, grant("p/", "b", 0));
+    sync_repeatedly(&mut other, &mut restored);
+    sync_repeatedly(&mut former, &mut restored);
+    for mut parent in [parent, restored] {
+        overwrite(&mut parent);
+        assert!(!parent::status(&parent, 1).grants[0].is_closed);
+        assert_eq!(stranded(&parent).len(), 1);
+    }
+}
+
+#[test]
+fn load_ends_only_after_the_parent_has_committed_the_opening() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, grant("q/", "a", 0));
+    site.sync(&mut parent, 1);
+    let mut last_page = |renews| {
+        let request = site::request(&site, 1, renews, 0).unwrap();
+        parent.serve(&request, 1, usize::MAX).offers.pop().unwrap().page
+    };
+    assert_eq!([false, true].map(|renews| last_page(renews).is_some()), [false, true]);
+}
+
+#[test]
+fn owner_is_not_held_up_by_its_own_kept_keys() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, grant("q/", "a", 0));
+    site.sync(&mut parent, 1);
+    let mut request = site::request(&site, 1, true, 0).unwrap();
+    request.kept.push(SiteSpan::prefix(&"q/".into()));
+    parent.put_row(b"wa", b"\x0a\x01a\x12\x08\x0a\x02q/\x12\x02q0");
+    parent.serve(&request, 1, 0);
+    assert!(!parent::status(&parent, 1).grants[1].is_closed);
+}
+
+#[test]
+fn site_shows_no_older_value_while_its_backlog_is_stranded_bit_by_bit() {
+    let (mut parent, mut site) = pair();
+    for value in ["1", "2", "3", "4"] {
+        put(&mut site, "p/k", value);
+    }
+    parent.apply(1, revoke("p/", true));
+    parent.apply(1, grant("p/", "a", 0));
+    let mut full = parent.clone();
+    full.is_full = true;
+    for mut parent in [parent, full] {
+        let mut site = site.clone();
+        for _ in 0..8 {
+            let request = site::request(&site, 1, true, 0).unwrap();
+            let reply = parent.serve(&request, 1, 1_000);
+            site.apply(1, SiteChange::Absorb(Absorption::of(&request, reply)));
+            assert_eq!((site.get(b"p/k"), serves(&site, "p/k")), (Some("4".into()), false));
+        }
+    }
+}
+
+#[test]
+fn expired_grant_is_not_reported_after_a_handover_or_under_another_enrolment() {
+    for is_revoked in [false, true] {
+        let (mut parent, mut site) = pair();
+        parent.is_below_level_8 = true;
+        if is_revoked {
+            parent.apply(1, revoke("p/", false));
+            site.sync(&mut parent, 1);
+        }
+        parent.apply(LATER_MS, SiteChange::Expire(()));
+        site.sync(&mut parent, LATER_MS);
+        assert_eq!(site::link(&site).unwrap().expired.is_empty(), is_revoked);
+        site.sync(&mut Cluster::default(), LATER_MS);
+        assert_eq!(site::link(&site).unwrap().expired, []);
+    }
+}
+
+#[test]
+fn parent_below_level_8_strands_the_backlog_of_an_earlier_enrolment() {
+    let (_, mut site) = pair();
+    put(&mut site, "p/k", "old");
+    let mut restored = Cluster::default();
+    restored.is_below_level_8 = true;
+    restored.apply(1, enrolment("a".into(), 0));
+    restored.apply(1, grant("p/", "a", 0));
+    sync_repeatedly(&mut site, &mut restored);
+    assert_eq!((restored.get(b"p/k"), stranded(&restored)), (None, vec!["old".into()]));
 }
 
 #[test]

@@ -208,7 +208,12 @@ fn site_keeps_its_keys_from_a_parent_that_does_not_know_it() {
 
 #[test]
 fn site_that_dialled_another_cluster_serves_again_with_all_its_writes() {
+    [false, true].into_iter().for_each(dial_another_cluster);
+}
+
+fn dial_another_cluster(is_old_site: bool) {
     let (mut parent, mut site) = pair();
+    site.is_below_level_8 = is_old_site;
     for value in ["1", "2", "3", "4"] {
         put(&mut site, "p/k", value);
     }

@@ -220,7 +220,7 @@ fn offer(
         offer.is_contested = grant.is_contested;
         offer.withheld_for = grant.withheld_for;
         (offer.id, offer.is_owned, offer.term_ms) = (grant.epoch, true, grant.term_ms);
-        offer.is_releasing = grant.is_releasing && !grant.is_contested;
+        offer.is_releasing = grant.is_releasing;
     } else {
         offer.is_writable = site.shares.iter().find(|share| share.prefix == prefix)?.is_writable;
         let feed = feeds::get(view, prefix)?;
