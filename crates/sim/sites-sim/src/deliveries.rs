@@ -7,7 +7,7 @@
 //! | When | Check |
 //! |---|---|
 //! | at a write, without force | the owner had the key's last value |
-//! | at a recovery | only named keys change, to their last write; none that has changed or is served |
+//! | at a recovery | only named keys change, to their last write; none that is changed or served |
 //! | at a recovery, and at the end | the counts of the backlog and of stranded writes are exact |
 //! | at the end | each put is at the parent, stranded or given up by an order, exactly once |
 //! | at the end | each site has the parent's keys under its prefixes, and no others |

@@ -5,7 +5,7 @@
 //! - `histories [SEEDS]`: clients at every consistency level, with cuts and handovers;
 //! - `restores [SEEDS]`: a parent that is restored or rolled back, and any orders afterwards;
 //! - `deliveries [SEEDS]`: every write's way to the parent, with late messages and full limits;
-//! - `operations [SEEDS]`: absences, restores, quotas and changed grants, and the findings' commands;
+//! - `operations [SEEDS]`: absences, restores, quotas, changed grants and the findings' commands;
 //! - `campaign [SEEDS]`: those four, and the rare branches that none of them reached;
 //! - `replay`, `shrink`: run or shrink one seed of one of the four;
 //! - `scale [SITES]`: one parent with many sites.

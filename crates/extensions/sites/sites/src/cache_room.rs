@@ -21,7 +21,7 @@ use crate::{
 /// One part in this many of a site's quota is closed to the growth of its caches. Changes that do
 /// not grow them may use half of that part, until the next compaction.
 const CACHE_RESERVE_PART: u64 = 4;
-/// Above half of the quota, the site compacts whenever its caches have written one part in this many.
+/// Above half of the quota, the site compacts when caches have written one part in this many.
 const COMPACTION_PART: u64 = 16;
 /// The pause before a cache without room asks for its changes again.
 const RETRY_MS: u64 = 2_000;

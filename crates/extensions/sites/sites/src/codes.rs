@@ -27,24 +27,32 @@ quorate_duties::finding_codes! {
         "Grant or share their prefixes to the site again, with `quorate ctl site grant` or `site share`. Keys that differ from the parent's arrive there as stranded writes.";
 
     SITE_TERM_ENDING = "site-term-ending",
-        "A grant has not been renewed for half its term or more. At its end the site stops serving the prefix until it reaches the parent again.",
+        "A grant has not been renewed for half its term or more. At its end the site stops \
+         serving the prefix until it reaches the parent again.",
         "Restore the uplink. To give the prefix to the parent now, run `quorate ctl site revoke PREFIX --force` there.";
 
     SITE_TERM_OVER = "site-term-over",
         "A site refuses requests for a prefix, since it has not renewed the grant within its term.",
-        "Restore the uplink, and check the site's clock. The site then resumes by itself, unless the parent has written the prefix meanwhile.";
+        "Restore the uplink, and check the site's clock. The site then resumes by itself, unless \
+         the parent has written the prefix meanwhile.";
 
     SITE_GRANT_LAPSED = "site-grant-lapsed",
-        "A site was silent for the term of a grant, so the parent serves the prefix. Once the parent has written there, the site does not resume by itself, and its backlog is stranded.",
-        "At the parent, run `quorate ctl site grant PREFIX NAME` to give the prefix back to the site, or `site revoke PREFIX` to keep it.";
+        "A site was silent for the term of a grant, so the parent serves the prefix. Once the \
+         parent has written there, the site does not resume by itself, and its backlog is \
+         stranded.",
+        "At the parent, run `quorate ctl site grant PREFIX NAME` to give the prefix back to the \
+         site, or `site revoke PREFIX` to keep it.";
 
     SITE_PREFIX_WITHHELD = "site-prefix-withheld",
         "A site does not serve a prefix, since stranded writes may hold its newest values.",
-        "At the parent, review them with `quorate ctl site stranded NAME PREFIX`. Apply them with `site recover NAME PREFIX`, and delete the rest with `site discard NAME PREFIX`.";
+        "At the parent, review them with `quorate ctl site stranded NAME PREFIX`. Apply them \
+         with `site recover NAME PREFIX`, and delete the rest with `site discard NAME PREFIX`.";
 
     SITE_CACHE_FULL = "site-cache-full",
-        "A site has no room for a shared prefix, so its cache is out of date. A quarter of the site's quota is kept for its own prefixes.",
-        "Raise the site's quota with `quorate ctl settings set quota-backend-bytes SIZE` there. Or delete keys of the prefix at the parent, or run `site unshare PREFIX NAME`.";
+        "A site has no room for a shared prefix, so its cache is out of date. A quarter of the \
+         site's quota is kept for its own prefixes.",
+        "Raise the site's quota with `quorate ctl settings set quota-backend-bytes SIZE` there. \
+         Or delete keys of the prefix at the parent, or run `site unshare PREFIX NAME`.";
 
     SITE_BACKLOG_FULL = "site-backlog-full",
         "A site's backlog is near its bound, or at it. At the bound the site refuses puts.",
@@ -56,5 +64,7 @@ quorate_duties::finding_codes! {
 
     WRITES_STRANDED = "writes-stranded",
         "Writes that a site acknowledged were not applied at the parent.",
-        "Look at them with `quorate ctl site stranded NAME`. Apply them with `site recover NAME`, adding --regrant if the site serves the prefix again, or delete them with `site discard NAME`.";
+        "Look at them with `quorate ctl site stranded NAME`. Apply them with `site recover \
+         NAME`, adding --regrant if the site serves the prefix again, or delete them with `site \
+         discard NAME`.";
 }

@@ -19,7 +19,7 @@
 //!   only when it has every write;
 //! - a write of an ended epoch is stranded, never applied;
 //! - a grant whose term ran out resumes only if the parent has not written its prefix since;
-//! - a load ends only when no values of its prefix are stranded or on their way (`parent::opening`).
+//! - a load ends only when no values of its prefix are stranded or on their way.
 //!
 //! A site never overwrites a key that its parent may lack without stranding it first (`kept`).
 //! Rules that release 0.1.4 lacks ask [`SiteView::has_recovery_rules`], and those that 0.5.0 lacks

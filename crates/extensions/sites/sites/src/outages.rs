@@ -104,8 +104,8 @@ impl Outage<'_> {
         let fetch = format!(" If none is listed, fetch them with {share}.");
         let fetch = if self.withheld_for == self.site { "" } else { &fetch };
         format!(
-            "At the parent, review them with {list}.{fetch} Apply them with {recover}, adding --overwrite \
-             if they are newer than the parent's keys. Delete the rest with {discard}."
+            "At the parent, review them with {list}.{fetch} Apply them with {recover}, adding \
+             --overwrite if they are newer than the parent's keys. Delete the rest with {discard}."
         )
     }
 }

@@ -101,7 +101,7 @@ pub(crate) fn join(space: &mut dyn SiteSpace, enrolment: &SiteEnrolment) -> Resu
 /// Adds a revision's changes of owned keys to the backlog.
 pub(crate) fn append(space: &mut dyn SiteSpace, mut link: LinkState, writes: Vec<KeyWrite>) {
     let with_epoch = |write: KeyWrite| {
-        // During a load, only a lease of an earlier grant changes a key. The load replaces that key.
+        // During a load, only a lease of an earlier grant changes a key, which the load replaces.
         let owns = |held: &&PrefixHolding| {
             let is_loading = held.load_from.is_some() && space.has_standing_grants();
             held.is_owned && write.key.starts_with(&held.prefix) && !is_loading

@@ -3,7 +3,7 @@
 //!
 //! | When | Check |
 //! |---|---|
-//! | after each step | no acknowledged put is lost, unless a restore or an order took its last copy |
+//! | after each step | no acknowledged put is lost, except to a restore or an order |
 //! | after each step | no site serves a key for which it has set a newer value aside |
 //! | at an exchange | the parent applies no put twice, and none over a newer write |
 //! | at an exchange | no cache takes its site beyond its quota |

@@ -385,7 +385,7 @@ impl World {
                 continue;
             }
             let record = parent::site(&self.parent.cluster, name).unwrap_or_default();
-            // An old copy of the parent has writes that were decided since, until the site hears of it.
+            // An old copy of the parent has stranded writes that were decided since.
             let is_followed = site::link(&site.cluster).is_some_and(|link| {
                 link.nonce == record.nonce
                     && link.followed.unwrap_or_default().renewals <= record.renewals

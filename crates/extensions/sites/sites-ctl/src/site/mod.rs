@@ -280,8 +280,8 @@ async fn list_writes(session: &Session, about: PrefixOrder) -> Result<(), CliErr
     session.show(&listing::writes(&writes))
 }
 
-/// Revokes the prefixes that the site serves and that have stranded writes, and recovers those. Then
-/// it grants them again, and the contested ones too.
+/// Revokes the prefixes that the site serves and that have stranded writes, and recovers those.
+/// Then it grants them again, and the contested ones too.
 async fn recover_between_grants(
     session: &Session,
     order: PrefixOrder,

@@ -47,7 +47,8 @@ fn subtract(space: &mut dyn SiteSpace, site: &str, holes: impl Fn(&SiteSpan) -> 
     }
 }
 
-/// The first site other than `owner` that keeps keys under `prefix`. The owner's load compares its own.
+/// The first site other than `owner` that keeps keys under `prefix`.
+/// The owner's load compares its own.
 pub(super) fn first_site_under(view: &dyn SiteView, prefix: &[u8], owner: &str) -> Option<String> {
     let mut all = load_all::<KeptAtSite>(view, &[KEPT_AT_SITE]).into_iter();
     let meets = |kept: &KeptAtSite| kept.spans.iter().any(|span| span.overlaps(prefix));

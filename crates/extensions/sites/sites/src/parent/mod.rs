@@ -1,5 +1,6 @@
 //! The parent: its sites (`roster`), prefix ownership (`grants`, `lapses`, `opening`), the sites'
-//! writes (`stream`, `stranded`, `deletions`, `kept_keys`), their caches (`feeds`) and their silence (`silence`).
+//! writes (`stream`, `stranded`, `deletions`, `kept_keys`), their caches (`feeds`) and their
+//! silence (`silence`).
 //!
 //! A site's request touches only that site's rows, so the cost of many sites adds up and no more.
 

@@ -1,9 +1,9 @@
 //! The end of a load, after which a site serves a prefix.
 //!
 //! A site finds the values that its parent lacks only while it loads, by comparing each page with
-//! its own keys. So the parent leaves the load open: the last page with keys points at the first key
-//! behind the prefix. An empty page ends the load once the parent has all that the site set aside,
-//! and none of that is stranded any more. Sites of every release follow this.
+//! its own keys. So the parent leaves the load open: the last page with keys points at the first
+//! key behind the prefix. An empty page ends the load once the parent has all that the site set
+//! aside, and none of that is stranded any more. Sites of every release follow this.
 //!
 //! A grant is *closed* until then, in the replicated state. No site serves a closed grant, so a
 //! recovery may write its keys.
