@@ -22,7 +22,7 @@ fn forwarded_puts_stop_at_the_parents_reserve() {
     let admits = |used_bytes, is_full, write| {
         QuotaUse { used_bytes, quota_bytes: 1_000, is_full }.admits_forwarded(&[write])
     };
-    assert!(admits(800, false, write(0, 0)) && !admits(801, false, write(0, 0)));
+    assert!(admits(700, false, write(0, 0)) && !admits(701, false, write(0, 0)));
     assert!(!admits(0, true, write(0, 0)) && admits(2_000, true, KeyWrite::delete("c/0")));
 }
 

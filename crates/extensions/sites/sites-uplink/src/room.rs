@@ -7,7 +7,7 @@ use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_sites::{
     BacklogShares, CacheRoom, Forwarded, ReadSites, SiteChange, SiteOutcome, SiteSpan, fits_quotas,
-    room::{QuotaUse, put_bytes},
+    room::{QuotaUse, bytes_at_parent},
     shown, site,
 };
 use tonic::Code;
@@ -49,7 +49,7 @@ impl SiteDriver {
         &self,
         request: Forwarded,
     ) -> Result<SiteOutcome, ServerError> {
-        let (quota, _incoming) = self.reserve(put_bytes(&request.writes));
+        let (quota, _incoming) = self.reserve(bytes_at_parent(&request.writes));
         if !quota.admits_forwarded(&request.writes) {
             return Ok(SiteOutcome::parent_is_full());
         }

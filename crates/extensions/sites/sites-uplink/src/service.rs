@@ -13,7 +13,7 @@ use quorate_sites::{
     SiteChange, SiteOutcome, SyncReply, SyncRequest, check_site_name,
     health::LinkFault,
     parent, report,
-    room::{self, QuotaUse, put_bytes},
+    room::{self, QuotaUse, bytes_at_parent},
 };
 use tonic::Status;
 
@@ -135,7 +135,7 @@ impl SiteDriver {
         }
         self.look(|view| report::admit(view, &mut request, self.runtime.wall_ms()))?;
         let (quota, incoming) =
-            self.reserve(put_bytes(request.batches.iter().flat_map(|it| &it.writes)));
+            self.reserve(bytes_at_parent(request.batches.iter().flat_map(|it| &it.writes)));
         let QuotaUse { used_bytes, quota_bytes, .. } = quota;
         let is_held_back = self.look(|view| room::admit_batches(view, &mut request, quota))?;
         // A backlog that is held back takes no room from the other sites.

@@ -34,8 +34,13 @@ impl QuotaUse {
 
     /// At a parent: whether there is room for writes that a site forwards.
     pub fn admits_forwarded(self, writes: &[KeyWrite]) -> bool {
-        put_bytes(writes) <= if self.is_full { 0 } else { self.open_bytes() }
+        bytes_at_parent(writes) <= if self.is_full { 0 } else { self.open_bytes() }
     }
+}
+
+/// The room that `writes` may take at a parent, where a shared prefix's feed has a second copy.
+pub fn bytes_at_parent<'a>(writes: impl IntoIterator<Item = &'a KeyWrite>) -> u64 {
+    2 * put_bytes(writes)
 }
 
 /// The size of the puts among `writes`.

@@ -150,3 +150,20 @@ fn quotas_and_reserves_bound_what_crosses_the_link_or_waits_for_it() {
     assert!(said.contains("backlog of the site is full for"), "{said}");
     assert_eq!(fed(home, &shop, "put /shop/sale 2", b""), None);
 }
+
+#[test]
+fn concurrent_forwarded_puts_leave_the_parent_its_reserve() {
+    let home = tempfile::tempdir().unwrap();
+    let (_parent, hq) = member(home.path(), "hq", "--quota-backend-bytes=4000000");
+    let (_site, shop) = member(home.path(), "shop", &format!("--site-parent=shop={hq}"));
+    at_last(&hq, "site add shop --insecure");
+    at_last(&hq, "site share /c/ shop");
+    at_last(&shop, "put /c/first v");
+    let put = || fed(tempfile::tempdir().unwrap().path(), &shop, "put /c/k", &vec![0; 300_000]);
+    let refused = std::thread::scope(|scope| {
+        let puts: Vec<_> = (0..24).map(|_| scope.spawn(put)).collect();
+        puts.into_iter().filter_map(|put| put.join().unwrap()).count()
+    });
+    assert!(refused >= 18, "{refused}");
+    assert_eq!(at_last(&hq, "alarm list").trim(), "");
+}
