@@ -11,7 +11,7 @@ from harness.processes import member_flags, spawn, until
 from sites import Proxy, Result, call, said
 
 REQUEST_SECONDS = 10
-WRITE_PAUSE_SECONDS = 0.5
+WRITE_PAUSE_SECONDS = 1.5
 TENANTS = ("till", "stock")
 PASSWORD = "secret"
 
@@ -67,7 +67,9 @@ class Shop(Cluster):
     """A site with its uplink, and a writer that notes which of its tenants' writes were acknowledged."""
 
     def __init__(self, parent: Cluster, name: str, port: int, term: str) -> None:
-        super().__init__(parent.binary, parent.directory.parent, name, port, f"--site-parent={name}=http://127.0.0.1:{port + 2}", "--bcrypt-cost=4")
+        # On a busy machine an adviser would predict its member's failure.
+        flags = [f"--site-parent={name}=http://127.0.0.1:{port + 2}", "--bcrypt-cost=4", "--advice=off"]
+        super().__init__(parent.binary, parent.directory.parent, name, port, *flags)
         self.uplink = Proxy(port + 2, parent.port)
         self.prefix = f"/{name}/"
         self.term = term

@@ -49,8 +49,8 @@ class Proxy:
                     threading.Thread(target=self.pump, args=way, daemon=True).start()
 
     def pump(self, source: socket.socket, sink: socket.socket, is_reply: bool) -> None:
-        sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (data := source.recv(65536)) and not self.is_cut:
                 if not is_reply or self.passes():
                     sink.sendall(data)
