@@ -119,6 +119,25 @@ fn findings_of_the_parent_stay_with_their_site() {
 }
 
 #[test]
+fn silent_site_has_the_findings_about_its_grants_calls_and_last_backlog() {
+    let (mut parent, site) = pair();
+    let backlog_bytes = quorate_sites::BACKLOG_BYTES_DEFAULT;
+    send(&mut parent, SyncRequest { backlog_bytes, ..renewal(&site, None) }, 1);
+    let mut watch = SilenceWatch::default();
+    watch.observe(&parent, 0);
+    watch.observe(&parent, 60_000);
+    let failure = LinkFailure { fault: LinkFault::Certificate, text: "why".into() };
+    let fleet = survey_with(&parent, 60_001, &watch, &[("a".into(), failure)]);
+    let [only] = &fleet[..] else { panic!("{fleet:?}") };
+    let codes: Vec<_> = only.findings.iter().map(|it| it.code.as_str()).collect();
+    assert_eq!(
+        codes,
+        ["site-cut-off", "site-certificate", "site-term-ending", "site-backlog-full"]
+    );
+    assert!(only.findings[3].what.ends_with("bytes, 60 s ago)."));
+}
+
+#[test]
 fn report_has_each_code_once_and_no_notes() {
     let report = SiteReport::of([
         finding("a", Severity::Warning),
@@ -162,6 +181,8 @@ fn report_is_proposed_only_as_news_and_from_feature_level_8() {
     assert!(send(&mut parent, with("a", Severity::Warning), 6_000));
     assert!(send(&mut parent, with("a", Severity::Critical), 6_000));
     assert!(send(&mut parent, with("b", Severity::Critical), 6_000));
+    // The parent's clock was set back.
+    assert!(send(&mut parent, with("b", Severity::Critical), 1_000));
 }
 
 #[test]

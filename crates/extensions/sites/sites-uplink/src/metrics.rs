@@ -53,3 +53,30 @@ pub(crate) fn write(page: &mut MetricsPage, status: &AdminReply) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_sites::fleet::SiteHealth;
+
+    use super::*;
+
+    #[test]
+    fn only_added_sites_get_series() {
+        let health = |name: &str, condition: SiteCondition| SiteHealth {
+            name: name.into(),
+            condition: condition.into(),
+            ..SiteHealth::default()
+        };
+        let status = AdminReply {
+            sites: vec![SiteRecord { name: "a".into(), renewed_ms: 7_900, ..<_>::default() }],
+            fleet: vec![health("a", SiteCondition::Silent), health("b", SiteCondition::NotAdded)],
+            ..AdminReply::default()
+        };
+        let mut page = MetricsPage::default();
+        write(&mut page, &status);
+        let page = page.into_text();
+        assert!(page.contains("_last_contact_timestamp_seconds{site=\"a\"} 7\n"), "{page}");
+        assert!(page.contains("{condition=\"silent\",site=\"a\"} 1\n"), "{page}");
+        assert!(!page.contains("\"b\""), "{page}");
+    }
+}
