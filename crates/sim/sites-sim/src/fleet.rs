@@ -13,7 +13,7 @@ use quorate_sites::{
 
 use crate::{
     cluster::{Cluster, about, revoke},
-    tests::{pair, put},
+    tests::{enrolment, pair, put},
 };
 
 fn finding(code: &str, severity: Severity) -> HealthFinding {
@@ -91,7 +91,7 @@ fn critical_finding_of_a_site_is_a_warning_at_the_parent_and_ages() {
 #[test]
 fn site_is_silent_before_its_first_renewal_and_by_the_monotonic_clock() {
     let mut lonely = Cluster::default();
-    lonely.apply(1, crate::tests::enrolment("a".into(), 0));
+    lonely.apply(1, enrolment("a".into(), 0));
     assert_eq!(condition(&lonely, 1), SiteCondition::Silent);
     let (parent, _) = pair();
     let mut watch = SilenceWatch::default();

@@ -67,7 +67,10 @@ mod tests {
 
     #[test]
     fn each_site_counts_under_one_kind_of_trouble() {
-        let site = |name: &str, condition: &str, seconds: Option<u64>| json!({ "name": name, "condition": condition, "silent_seconds": seconds });
+        let site = |name: &str, condition: &str, seconds: Option<u64>| {
+            let seconds = Value::from(seconds);
+            json!({ "name": name, "condition": condition, "silent_seconds": seconds })
+        };
         let sites = [
             site("a", "healthy", Some(0)),
             site("b", "troubled", Some(0)),

@@ -80,6 +80,9 @@ impl SitesView for SitesPage {
 }
 
 fn findings(findings: &[ReportedFinding]) -> Value {
-    let finding = |it: &ReportedFinding| json!({ "code": it.code, "severity": it.severity().name(), "what": it.what });
+    let finding = |it: &ReportedFinding| {
+        let severity = it.severity().name();
+        json!({ "code": it.code, "severity": severity, "what": it.what })
+    };
     findings.iter().map(finding).collect()
 }

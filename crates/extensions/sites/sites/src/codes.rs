@@ -7,11 +7,14 @@ quorate_duties::finding_codes! {
 
     SITE_TROUBLED = "site-troubled",
         "The members of a site have warnings or critical findings. The parent is not affected.",
-        "`quorate ctl site list -w json` and the console's Sites page have each site's findings. `quorate ctl doctor` at the site gives their remedies.";
+        "`quorate ctl site list -w json` and the console's Sites page have each site's findings. \
+         `quorate ctl doctor` at the site gives their remedies.";
 
     SITE_HEALTH_UNKNOWN = "site-health-unknown",
-        "The parent hears a site, but has no report of its findings. A site of release 0.5.0 sends none, and a parent below feature level 8 stores none.",
-        "Upgrade the site, and run `quorate ctl upgrade finalize` at the parent. Until then, run `quorate ctl doctor` at the site.";
+        "The parent hears a site, but has no report of its findings. A site of release 0.5.0 \
+         sends none, and a parent below feature level 8 stores none.",
+        "Upgrade the site, and run `quorate ctl upgrade finalize` at the parent. Until then, run \
+         `quorate ctl doctor` at the site.";
 
     SITE_CERTIFICATE = "site-certificate",
         "A site and its parent do not accept each other's certificates, so the uplink is down.",

@@ -75,7 +75,10 @@ fn health_text(health: &SiteHealth) -> String {
 }
 
 fn findings_json(findings: &[ReportedFinding]) -> Value {
-    let finding = |it: &ReportedFinding| json!({ "code": it.code, "severity": it.severity().name(), "what": it.what });
+    let finding = |it: &ReportedFinding| {
+        let severity = it.severity().name();
+        json!({ "code": it.code, "severity": severity, "what": it.what })
+    };
     findings.iter().map(finding).collect()
 }
 

@@ -168,7 +168,13 @@ impl Answer for Shown {
             json!({ "time_ms": it.time_ms, "revision": it.revision, "hash": it.hash, "members": members })
         });
         let link = self.record.observation.as_ref().map(|it| {
-            json!({ "time_ms": it.time_ms, "version": it.version, "learner_id": it.learner_id, "lag_entries": it.lag_entries, "lag_known": self.is_lag_known() })
+            json!({
+                "time_ms": it.time_ms,
+                "version": it.version,
+                "learner_id": it.learner_id,
+                "lag_entries": it.lag_entries,
+                "lag_known": self.is_lag_known(),
+            })
         });
         json!({
             "phase": self.phase(),
