@@ -139,7 +139,7 @@ impl SiteDriver {
         let QuotaUse { used_bytes, quota_bytes, .. } = quota;
         let is_held_back = self.look(|view| room::admit_batches(view, &mut request, quota))?;
         // A backlog that is held back takes no room from the other sites.
-        let incoming = Some(incoming).filter(|_| !request.batches.is_empty());
+        let incoming = (!request.batches.is_empty()).then_some(incoming);
         if request.changes_parent() {
             self.commit(None, SiteChange::Sync(request.clone())).await?;
         }
