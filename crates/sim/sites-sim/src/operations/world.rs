@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_random::SplitMix64;
 use quorate_sim_kit::Failure;
 use quorate_sites::{
-    Absorption, CacheRoom, Forwarded, KeyLocation, KeyWrite, SiteBug, SiteChange, SiteEnrolment,
-    SiteSpan, SiteView, SyncRequest,
+    Absorption, CacheRoom, Forwarded, KeyLocation, KeyWrite, SilentGrant, SiteBug, SiteChange,
+    SiteEnrolment, SiteSpan, SiteView, SyncRequest,
     health::{LinkFailure, LinkFault},
     locate,
     parent::{self, SilenceWatch},
@@ -156,15 +156,17 @@ impl World {
         self.now_ms += STEP_MS;
         self.watch.observe(&self.parent.cluster, self.now_ms);
         let Some(ending) = self.watch.ending(&self.parent.cluster, self.now_ms) else { return };
-        if let SiteChange::Lapse(lapsed) = &ending
-            && self.parent.cluster.is_below_level_8
+        self.order(ending.clone());
+        let Parent { cluster, grants, .. } = &mut self.parent;
+        if let SiteChange::Lapse(lapsed) = ending
+            && cluster.is_below_level_8
         {
-            // Such a parent has no standing orders.
-            self.parent
-                .grants
-                .retain(|prefix, _| lapsed.grants.iter().all(|it| it.prefix != prefix));
+            // Such a parent has no standing orders. Only a successor's grant is left.
+            for SilentGrant { prefix, .. } in lapsed.grants {
+                let has_successor = !parent::grants_in(cluster, &SiteSpan::key(&prefix)).is_empty();
+                grants.retain(|it, _| has_successor || *it != prefix);
+            }
         }
-        self.order(ending);
     }
 
     fn act(&mut self, at: usize) -> Result<(), Failure> {
