@@ -29,6 +29,14 @@ fn keys_and_auth_outlive_restore_and_takeover_and_the_run_repeats() {
     assert_eq!(hash(), hash());
 }
 
+/// A site's findings enter its parent's log, so they must not depend on the real clock.
+#[test]
+fn run_with_a_site_repeats() {
+    let acts = [Act::AddSite, Act::PowerCut, Act::Compact];
+    let hash = || run(3, 0, &acts).unwrap().datacenter.hash.value();
+    assert_eq!(hash(), hash());
+}
+
 #[test]
 fn usage_stays_exact_over_restarts_restores_a_takeover_and_a_sites_writes() {
     let mut deployment = Deployment::new(0, 0);
