@@ -103,9 +103,11 @@ function siteRow(site) {
 function findingsOf({ findings, report }, isKnown) {
     /** @type {(finding: Finding, text: unknown) => Node} */
     const line = ({ code, severity }, text) => h("small.prose", badge(severity === "critical" ? "bad" : "warn", code), " ", text);
+    // Both sides report some troubles, which are shown once.
+    const own = report?.findings.filter(({ code }) => findings.every((it) => it.code !== code));
     return [
         findings.map((it) => line(it, prose(it.what))),
-        report?.findings.map((it) => line(it, `Reported ${duration(report.age_seconds)} ago, by ${it.what}`)),
+        own?.map((it) => line(it, `Reported ${duration(report.age_seconds)} ago, by ${it.what}`)),
         report?.omitted > 0 && h("small", `And ${whole(report.omitted)} more.`),
         !report && isKnown && h("small", "The site's own findings are not reported."),
     ];
