@@ -111,7 +111,8 @@ pub enum Fault {
 /// A report of the link to the source.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Observation {
-    /// The leader's wall clock, in milliseconds since 1970.
+    /// When the source was last heard, in milliseconds since 1970; 0: never. A leader of release
+    /// 0.5.0 gives the time of the report.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
     /// The source's commit index, as last heard.
