@@ -315,7 +315,7 @@ fn byzantine_safe_members_keep_their_keys_and_metrics() {
             let output = quorate().args(line.split(' ')).output().unwrap();
             String::from_utf8_lossy(&output.stdout).contains("Release 0.1.4 bootstrapped")
         };
-        quorate_test_support::wait_until("the finding", || doctor_warns() == lacks_nonce);
+        wait_until("the finding", || doctor_warns() == lacks_nonce);
 
         let all = "ctl --endpoints=@m0,@m1,@m2,@m3";
         fixture.expect(&format!("{all} upgrade finalize 8"), "feature level 8");
@@ -324,7 +324,7 @@ fn byzantine_safe_members_keep_their_keys_and_metrics() {
         if release.feature_level >= RELEASE_0_3_0.feature_level {
             fixture.ctl("m0", "settings", "value 12h, from the cluster");
         } else if lacks_nonce {
-            quorate_test_support::wait_until("the finding's end", || !doctor_warns());
+            wait_until("the finding's end", || !doctor_warns());
             fixture.expect("pki issue pki --administrator admin", "signing.crt");
             let keys = "--trusted-root-file=pki/root.pub --signing-key-file=pki/users/admin";
             let signed = format!("{all} {keys}/signing.key");

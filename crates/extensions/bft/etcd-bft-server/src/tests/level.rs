@@ -192,8 +192,8 @@ async fn member_of_an_earlier_release_holds_the_feature_level_back_and_cannot_jo
     for config in [earlier, config] {
         let network = Network::default();
         let other = |name| node_with(name, config, &Arc::new(MemoryVfs::new()), &network);
-        let nodes = [node_beside_old(keys("a"), config, &network), other("b"), other("c")];
-        let members = nodes.map(|node| Running::run(node, &network));
+        let nodes = vec![node_beside_old(keys("a"), config, &network), other("b"), other("c")];
+        let members: Vec<_> = nodes.into_iter().map(|node| Running::run(node, &network)).collect();
         let member = &members[0].0;
         member.ready().await.unwrap();
         let refusal = if member.is_finalized() {

@@ -152,7 +152,7 @@ impl World {
         self.random = SplitMix64::mixed(seed);
         let mut view = self.view(&[LIAR, 1, 2, 3], 9);
         view.members.push(MemberKey { id: REVOKED, key: Bytes::new() });
-        let signers = Signers::of(&view, ENDPOINTS, &World::new().user.root).unwrap();
+        let signers = Signers::of(&view, ENDPOINTS, &Self::new().user.root).unwrap();
         let user = self.user.clone();
         let truth = Bytes::from(view.encode_to_vec());
         for (known, stolen, violation) in [
