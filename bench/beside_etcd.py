@@ -2,7 +2,8 @@
 
     python3 bench/beside_etcd.py target/reproducible/release/quorate /path/to/etcd ~/.cargo/bin/quorate
 
-Every load starts a fresh cluster and ages its store. It wants a quiet machine, and Go. It counts system calls if it has `perf` and root.
+Every load starts a fresh cluster and ages its store. It wants a quiet machine, Go and strace. It counts system calls if it has `perf` and root.
+It also measures what most clusters have: a cloud volume's slow syncs, members in different zones, and a small, lightly loaded store.
 It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
 `docs/performance.md` and the README's lines on rate, failover and memory.
 """
@@ -10,6 +11,8 @@ import argparse
 import json
 import os
 import re
+import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -52,6 +55,22 @@ Result = dict[str, Any]
 
 
 @dataclass(frozen=True)
+class Conditions:
+    """The time that is added to each sync, and to each round trip between two members."""
+
+    sync_us: int = 0
+    round_trip_us: int = 0
+
+    def __str__(self) -> str:
+        delays = ((self.sync_us, "syncs"), (self.round_trip_us, "between members"))
+        return " and ".join(f"{delay_us / 1000:g} ms {what}" for delay_us, what in delays if delay_us)
+
+
+# The README quotes the last of these.
+CLOUD = (Conditions(sync_us=2000), Conditions(round_trip_us=1000), Conditions(sync_us=2000, round_trip_us=1000))
+
+
+@dataclass(frozen=True)
 class Size:
     """How much is measured. The first two loads are those that the README quotes."""
 
@@ -76,18 +95,46 @@ class Size:
     kubernetes_seconds: int = 10
     kills: int = ROUNDS_MIN
     silences: int = ROUNDS_MIN
+    # The README quotes the first.
+    cloud_loads: tuple[str, ...] = ("put,clients=100", "put,clients=1", "put,clients=8", "put,clients=1000", "mixed,clients=32")
+    small_megabytes: int = 5
+    small_rate: int = 200
+    small_seconds: int = 60
 
 
-SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("lock,members=1,deleted=100",), ("put,keys=100",), 1, 1, 1, 1, 1, 1)
+SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("lock,members=1,deleted=100",), ("put,keys=100",), 1, 1, 1, 1, 1, 1,
+             cloud_loads=("put,clients=1,keys=100",), small_megabytes=1, small_seconds=1)
 
 
-def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int, *flags: str) -> list[Result]:
-    command = [str(servers["Quorate"]), "bench", *(f"{name}={path}" for name, path in servers.items()), "-w", "json"]
+def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int, *flags: str, generator: Path | None = None) -> list[Result]:
+    command = [str(generator or servers["Quorate"]), "bench", *(f"{name}={path}" for name, path in servers.items()), "-w", "json"]
     command += [f"--rounds={rounds}", f"--seconds={seconds}", *(f"--load={load}" for load in loads), *flags]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise SystemExit(f"`{' '.join(command)}` failed:\n{done.stderr[-2000:]}")
     return [json.loads(line) for line in done.stdout.splitlines()]
+
+
+def slowed(server: Path, conditions: Conditions, slow_link: Path, directory: Path) -> Path:
+    """A program that runs the server under these conditions. The server keeps its process, whose CPU time and memory are measured."""
+    directory.mkdir()
+    link = directory / "etcd"
+    link.symlink_to(server)
+    command = [str(slow_link), f"{conditions.round_trip_us}us"] if conditions.round_trip_us else []
+    if conditions.sync_us:
+        command += [str(shutil.which("strace")), "-D", "-f", "-qq", "-o", os.devnull, "--seccomp-bpf", "-e", "trace=fsync,fdatasync"]
+        command += ["-e", f"inject=fsync,fdatasync:delay_exit={conditions.sync_us}"]
+    program = directory / "slowed"
+    program.write_text(f'#!/bin/sh\nexec {shlex.join([*command, str(link)])} "$@"\n')
+    program.chmod(0o755)
+    return program
+
+
+def bench_under(conditions: Conditions, servers: dict[str, Path], slow_link: Path, size: Size) -> list[Result]:
+    with tempfile.TemporaryDirectory() as directory:
+        programs = {name: slowed(server, conditions, slow_link, Path(directory) / name) for name, server in servers.items()}
+        results = bench(programs, size.cloud_loads, size.rounds, size.seconds, generator=servers["Quorate"])
+    return [result | {"conditions": str(conditions)} for result in results if "load" in result]
 
 
 def failover(killer: Path, server: Path, kills: int, is_silent: bool) -> dict[str, int]:
@@ -175,19 +222,42 @@ def tables(loads: list[Result], installed: list[Result], counts: list[Result], e
     return "\n".join(["", *lines, "", ""])
 
 
-def readme_lines(loads: list[Result], installed: list[Result], ends: list[Result], size: Size) -> dict[re.Pattern[str], str]:
+def everyday_tables(cloud: list[Result], small: Result, size: Size) -> str:
+    lines = [
+        "As in a cloud. strace delays each sync, and a relay each message between members. Both also take some CPU, which is not counted:",
+        "",
+        row(["Added", "Load", "Ratio of rates", *(title for _, title in COLUMNS[:4])]),
+        "|---" * 7 + "|",
+    ]
+    lines += [row([load["conditions"], f"`{load['load']}`", f"{ratio(load):.2f}", *(cell(load, key) for key, _ in COLUMNS[:4])]) for load in cloud]
+    lines += [
+        "",
+        f"A small cluster under a light load, in rounds of {size.small_seconds} s:",
+        "",
+        row(["Load", *(title for _, title in COLUMNS[1:5])]),
+        "|---" * 5 + "|",
+        row([f"`{small['load']}`", *(cell(small, key) for key, _ in COLUMNS[1:5])]),
+    ]
+    return "\n".join([*lines, "", ""])
+
+
+def readme_lines(loads: list[Result], installed: list[Result], ends: list[Result], cloud: list[Result], small: Result, size: Size) -> dict[re.Pattern[str], str]:
     puts, gets, kubernetes = (ratio_range(loads[index]) for index in (0, 1, -1))
     killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
     rate = f"{puts} times etcd's puts and {gets} times its gets from 100 clients, and {kubernetes} times under a synthetic load like Kubernetes'."
+    cloud_puts = next(load for load in cloud if load["conditions"] == str(CLOUD[-1]))
+    rate += f" With {CLOUD[-1]}, as in a cloud, puts reach {ratio_range(cloud_puts)} times."
     resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
     pauses = f"{silent['Quorate'] / 1000:.1f} s, against {silent['etcd'] / 1000:.1f}"
     theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
     memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of objects like Kubernetes', against {theirs:.0f} MB."
+    theirs, ours = medians(small, "peak_anonymous_memory_mb")
+    memory += f" A small cluster with {size.small_megabytes} MB of them takes {ours:.0f} MB, against {theirs:.0f} MB."
     return {
         RATE_LINE: rate,
         INSTALLED_LINE: f"{ratio_range(installed[0])} times etcd's puts, and {ratio_range(installed[1])} times its gets.",
         FAILOVER_LINE: f"{resumed} A leader that only falls silent costs {pauses}.",
-        MEMORY_LINE: f"{memory} Neither figure counts mapped files or the page cache.",
+        MEMORY_LINE: f"{memory} No figure counts mapped files or the page cache.",
     }
 
 
@@ -203,10 +273,10 @@ def rewritten_pages(texts: dict[re.Pattern[str], str]) -> dict[str, str]:
     return pages
 
 
-def build_killer() -> Path:
-    killer = ROOT / "interop/.build/bin/kill"
-    subprocess.run(["go", "build", "-o", str(killer), "./kill"], cwd=ROOT / "interop/go", check=True)
-    return killer
+def build_tool(name: str) -> Path:
+    tool = ROOT / "interop/.build/bin" / name
+    subprocess.run(["go", "build", "-o", str(tool), f"./{name}"], cwd=ROOT / "interop/go", check=True)
+    return tool
 
 
 def main() -> None:
@@ -224,10 +294,13 @@ def main() -> None:
     for server in (*servers.values(), options.installed):
         if not server.is_file():
             parser.error(f"there is no program {server}")
+    if not shutil.which("strace"):
+        parser.error("the slow syncs need strace: install it")
+    slow_link = build_tool("slowlink")
     size = SMOKE if options.smoke else replace(Size(), kubernetes_megabytes=options.megabytes, rounds=options.rounds)
     printed = subprocess.run([str(servers["Quorate"]), "--version"], capture_output=True, text=True, check=True).stdout
     commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
-    version, killer, begun = printed.split()[1].rstrip(",") + (f", commit {commit}" if commit else ""), build_killer(), time.monotonic()
+    version, killer, begun = printed.split()[1].rstrip(",") + (f", commit {commit}" if commit else ""), build_tool("kill"), time.monotonic()
     # A page that has lost its marks fails now, and not after the measurements.
     rewritten_pages({})
 
@@ -243,6 +316,11 @@ def main() -> None:
     results += bench(servers, size.aged_loads, size.rounds, size.seconds, "--fill-once")
     announce("Kubernetes' load")
     results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.rounds, size.kubernetes_seconds)
+    announce("slow syncs and slow links")
+    cloud = [result for conditions in CLOUD for result in bench_under(conditions, servers, slow_link, size)]
+    announce("a small cluster")
+    light_load = f"kubernetes,size={size.small_megabytes},rate={size.small_rate}"
+    small = next(result for result in bench(servers, (light_load,), size.rounds, size.small_seconds) if "load" in result)
     announce("counts")
     counts = [result | {"counted": True} for result in bench(servers, size.counted_loads, 1, 1, "--count") if "load" in result]
     announce("failovers")
@@ -250,8 +328,9 @@ def main() -> None:
     announce("done")
 
     loads = [result for result in results if "load" in result]
-    lines = [json.dumps(result, separators=(",", ":")) for result in results + counts + ends]
-    texts = {TABLES: tables(loads, installed, counts, ends, size, version)} | readme_lines(loads, installed, ends, size)
+    lines = [json.dumps(result, separators=(",", ":")) for result in [*results, *cloud, small, *counts, *ends]]
+    texts = {TABLES: tables(loads, installed, counts, ends, size, version) + everyday_tables(cloud, small, size)}
+    texts |= readme_lines(loads, installed, ends, cloud, small, size)
     print(*texts.values(), sep="\n")
     files = rewritten_pages(texts) | {
         "docs/beside-etcd.jsonl": "\n".join(lines) + "\n",

@@ -51,7 +51,7 @@ def parse(lines: Iterable[str]) -> list[Row]:
     for number, line in enumerate(lines, 1):
         try:
             result = json.loads(line)
-            if not any(key in result for key in ("floor", "counted", "failover")):
+            if not any(key in result for key in ("floor", "counted", "failover", "conditions")):
                 measured[result["load"]] = {
                     cluster["name"]: {key: float(cluster["figures"][key]["median"]) for key, _, _ in FIGURES}
                     for cluster in result["clusters"]
