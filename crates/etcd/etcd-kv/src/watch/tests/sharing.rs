@@ -189,3 +189,18 @@ fn shared_previous_value_is_missing_once_it_is_compacted() {
     world.compact(revision);
     assert!(world.drain(&mut late)[1].events[0].prev_kv.is_none());
 }
+
+/// The first watchers need one event of each revision, so only that is read, and their delivery
+/// takes several polls.
+#[test]
+fn partly_read_revision_is_not_kept_for_a_later_watcher() {
+    let limits = WatchLimits { ring_revisions_max: 0, revision_events_max: 1, ..<_>::default() };
+    let mut world = World::new(limits);
+    world.write(&["a", "b", "c", "d", "e"].map(|key| (key, Some(""))));
+    let mut stream = stream_of(&mut world, &on("a", "", 2));
+    (0..2).for_each(|_| stream.create(&mut world.hub, &on("a", "", 2)));
+    let first = keys(&world.poll_once(&mut stream, usize::MAX));
+    assert!((1..3).contains(&first.len()), "the revision is under way: {first:?}");
+    let rest = keys(&world.watch(&mut stream, &on("b", "", 2)));
+    assert_eq!([first, rest].concat(), ["a", "a", "a", "b"]);
+}
