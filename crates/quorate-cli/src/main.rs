@@ -20,7 +20,7 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::{Program, connect_discovery, log, offline, run_ctl, top};
-use quorate_daemon::{configured_member, demo, run_server, version};
+use quorate_daemon::{allocator, configured_member, demo, run_server, version};
 
 use self::extensions::tools;
 
@@ -30,6 +30,7 @@ use self::extensions::tools;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    allocator::install(|| mimalloc::collect(true));
     extensions::install();
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();

@@ -12,6 +12,7 @@
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     hash::{BuildHasherDefault, Hasher},
+    mem::take,
     sync::{
         Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -236,6 +237,23 @@ impl BlockCache {
         }
     }
 
+    /// Evicts blocks that were not used since the last sweep, down to the cache's share of the data
+    /// or its fixed size, halved `halvings` times.
+    pub(crate) fn sweep(&self, halvings: u32) {
+        let bound = self.bytes.load(Relaxed);
+        let share = if self.initial_bytes == 0 { bound } else { lock(&self.size).earned_bytes() };
+        let kept_bytes = share.checked_shr(halvings).unwrap_or(0);
+        if self.held_bytes() <= kept_bytes {
+            return;
+        }
+        for shard in &self.shards {
+            lock(shard).sweep(kept_bytes / self.shards.len());
+        }
+        let mut large = lock(&self.large);
+        large.sweep(kept_bytes / 2);
+        self.large_bytes.store(large.held_bytes(), Relaxed);
+    }
+
     /// Drops the blocks of removed files, whose indexes would otherwise outstay live data.
     pub(crate) fn forget(&self, files: &BTreeSet<u64>) {
         for mut shard in self.all_shards() {
@@ -289,12 +307,35 @@ impl Shard {
         self.entries.insert(id, Entry { block: block.clone(), was_used: false });
     }
 
+    /// Passes each block once, data first, and evicts the unused ones down to `kept_bytes`.
+    fn sweep(&mut self, kept_bytes: usize) {
+        let mut excess = self.held_bytes().saturating_sub(kept_bytes);
+        if excess == 0 {
+            return;
+        }
+        let Self { entries, data, meta, .. } = self;
+        for Queue { ids, bytes } in [data, meta] {
+            ids.retain(|id| {
+                let was_used = entries.get_mut(id).is_some_and(|it| take(&mut it.was_used));
+                let stays = was_used || excess == 0;
+                if !stays {
+                    let freed = entries.remove(id).map_or(0, |entry| cost(&entry.block));
+                    *bytes -= freed;
+                    excess = excess.saturating_sub(freed);
+                }
+                stays
+            });
+            ids.shrink_to(2 * ids.len());
+        }
+        entries.shrink_to(2 * entries.len());
+    }
+
     fn shrink_to(&mut self, limit: usize) {
         while self.held_bytes() > limit {
             let evicts_meta = self.data.ids.is_empty() || self.meta.bytes > limit - limit / 8;
             let queue = if evicts_meta { &mut self.meta } else { &mut self.data };
             let Some(oldest) = queue.ids.pop_front() else { break };
-            if self.entries.get_mut(&oldest).is_some_and(|it| std::mem::take(&mut it.was_used)) {
+            if self.entries.get_mut(&oldest).is_some_and(|it| take(&mut it.was_used)) {
                 queue.ids.push_back(oldest);
             } else {
                 queue.bytes -= self.entries.remove(&oldest).map_or(0, |entry| cost(&entry.block));
@@ -368,5 +409,34 @@ mod tests {
         assert!((0..5).all(|offset| cache.get((1, offset)).is_some()));
         cache.forget(&BTreeSet::from([1]));
         assert_eq!(cache.held_bytes(), 5_000);
+    }
+
+    #[test]
+    fn sweep_keeps_used_blocks_and_the_share_of_the_data() {
+        let config = LsmConfig { cache_bytes: 80_000, grown_cache_bytes: 90_000, ..<_>::default() };
+        let cache = BlockCache::of(&config);
+        cache.files_changed(16 * 4_000, &config);
+        let block = Bytes::from(vec![0; 840]);
+        cache.insert((2, 0), BlockKind::Meta, &block);
+        (0..9).for_each(|offset| cache.insert((1, offset), BlockKind::Data, &block));
+        let sweep = |halvings| {
+            cache.sweep(halvings);
+            cache.held_bytes() / 1_000
+        };
+        assert!((0..6).all(|offset| cache.get((1, offset)).is_some()));
+        assert_eq!([0, 0, 0, 1, 64].map(sweep), [6, 4, 4, 2, 0]);
+    }
+
+    #[test]
+    fn sweep_keeps_a_fixed_cache_until_it_is_halved() {
+        let cache = BlockCache::new(10_000);
+        let block = Bytes::from(vec![0; 840]);
+        (0..6).for_each(|offset| cache.insert((1, offset), BlockKind::Data, &block));
+        cache.insert((2, 0), BlockKind::Meta, &Bytes::from(vec![0; 1_840]));
+        let sweep = |halvings| {
+            cache.sweep(halvings);
+            [cache.held_bytes(), cache.large_bytes.load(Relaxed)]
+        };
+        assert_eq!([0, 1, 9].map(sweep), [[8_000, 2_000], [7_000, 2_000], [0, 0]]);
     }
 }

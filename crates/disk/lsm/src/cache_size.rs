@@ -6,7 +6,7 @@
 //!
 //! The engine has no clock. Each change of its files, such as a flush, ages both amounts.
 
-use crate::LsmConfig;
+use crate::{LsmConfig, config::CACHE_SHARE};
 
 /// Lists read the data this many times before the cache grows for them.
 const LIST_PASSES: u64 = 3;
@@ -38,6 +38,11 @@ impl CacheSize {
         let added_bytes = self.added_bytes + (missed_bytes - self.missed_bytes).min(bytes);
         self.added_bytes = added_bytes.min(config.grown_cache_bytes as u64);
         self.bound(config)
+    }
+
+    /// The part of the bound that the data and its lists account for, without the minimum.
+    pub(crate) fn earned_bytes(&self) -> usize {
+        usize::try_from(self.data_bytes / CACHE_SHARE + self.added_bytes).unwrap_or(usize::MAX)
     }
 
     fn bound(&self, config: &LsmConfig) -> usize {

@@ -14,7 +14,7 @@ const FILE_GROWTH: u64 = 8;
 const BLOCKS_PER_TABLE: u64 = 2 << 20;
 const BLOCK_GROWTH: usize = 4;
 /// A growing cache takes this fraction of the data.
-const CACHE_SHARE: u64 = 16;
+pub(crate) const CACHE_SHARE: u64 = 16;
 /// The size up to which a server's cache grows. The indexes and filters of 100 GB take about half.
 const GROWN_CACHE_BYTES_MAX: usize = 384 << 20;
 
@@ -77,6 +77,10 @@ impl Default for LsmConfig {
 pub struct LsmResources {
     /// A fixed size of the cache. `None`: it grows with the data.
     pub cache_bytes: Option<usize>,
+    /// The limit of a cache that grows.
+    pub cache_bytes_max: usize,
+    /// The limit of [`LsmConfig::memtable_bytes`].
+    pub memtable_bytes_max: usize,
     /// [`LsmConfig::open_files_max`].
     pub open_files_max: usize,
     /// [`LsmConfig::monitor`].
@@ -85,7 +89,13 @@ pub struct LsmResources {
 
 impl Default for LsmResources {
     fn default() -> Self {
-        Self { cache_bytes: None, open_files_max: 128, monitor: LsmMonitor::default() }
+        Self {
+            cache_bytes: None,
+            cache_bytes_max: usize::MAX,
+            memtable_bytes_max: usize::MAX,
+            open_files_max: 128,
+            monitor: LsmMonitor::default(),
+        }
     }
 }
 
@@ -93,9 +103,11 @@ impl LsmConfig {
     /// These settings, with `resources`.
     #[must_use]
     pub fn with(self, resources: &LsmResources) -> Self {
+        let grown_bytes = GROWN_CACHE_BYTES_MAX.min(resources.cache_bytes_max);
         Self {
-            cache_bytes: resources.cache_bytes.unwrap_or(self.cache_bytes),
-            grown_cache_bytes: resources.cache_bytes.unwrap_or(GROWN_CACHE_BYTES_MAX),
+            memtable_bytes: self.memtable_bytes.min(resources.memtable_bytes_max),
+            cache_bytes: resources.cache_bytes.unwrap_or(self.cache_bytes.min(grown_bytes / 2)),
+            grown_cache_bytes: resources.cache_bytes.unwrap_or(grown_bytes),
             open_files_max: resources.open_files_max,
             compactions_max: CONCURRENT_COMPACTIONS,
             monitor: resources.monitor.clone(),
@@ -187,5 +199,17 @@ mod tests {
             [0, 2 << 30, 100 << 30].map(|bytes| config.cache_bytes_for(bytes) >> 20)
         };
         assert_eq!([sizes(None), sizes(Some(8 << 20))], [[64, 128, 384], [8; 3]]);
+    }
+
+    #[test]
+    fn resources_limit_the_memtable_and_a_cache_that_grows() {
+        let small =
+            LsmResources { cache_bytes_max: 6 << 20, memtable_bytes_max: 9, ..<_>::default() };
+        let config = LsmConfig::default().with(&small);
+        assert_eq!([0, 100 << 30].map(|bytes| config.cache_bytes_for(bytes) >> 20), [3, 6]);
+        assert_eq!(config.memtable_bytes, 9);
+        let fixed =
+            LsmConfig::default().with(&LsmResources { cache_bytes: Some(8 << 20), ..small });
+        assert_eq!(fixed.cache_bytes_for(0), 8 << 20);
     }
 }

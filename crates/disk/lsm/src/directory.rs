@@ -5,7 +5,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -14,7 +14,12 @@ use quorate_engine::{Error, IMPORTED_SUFFIX};
 use quorate_vfs::{Open, Vfs, VfsFile, disk_wait};
 
 use crate::{
-    LsmConfig, cache::BlockCache, monitor::Counters, open_files::OpenFiles, table::Format,
+    LsmConfig,
+    cache::BlockCache,
+    memtable::{self, Memtable},
+    monitor::Counters,
+    open_files::OpenFiles,
+    table::Format,
     table::batch_read::PrefetchGauge,
 };
 
@@ -28,6 +33,8 @@ pub(crate) struct Directory {
     suffix: &'static str,
     pub(crate) config: LsmConfig,
     pub(crate) cache: BlockCache,
+    /// The memtables that may still be in memory.
+    memtables: Mutex<Vec<Weak<memtable::Shared>>>,
     /// Whether any read has found damage. Spares healthy stores the search for it.
     pub(crate) has_damage: AtomicBool,
     /// Whether compaction is so far behind that its rate is not limited.
@@ -93,6 +100,7 @@ impl Directory {
             path: path.to_owned(),
             suffix,
             cache: BlockCache::of(&config),
+            memtables: Mutex::default(),
             open_files: OpenFiles::new(config.open_files_max),
             config,
             retained: Mutex::default(),
@@ -106,6 +114,20 @@ impl Directory {
             unused: Mutex::default(),
             is_closed: RwLock::new(false),
         }
+    }
+
+    /// An empty memtable for about `bytes`, whose memory is counted for as long as it lives.
+    pub(crate) fn new_memtable(&self, bytes: usize) -> Memtable {
+        let memtable = Memtable::new(bytes);
+        let mut memtables = lock(&self.memtables);
+        memtables.retain(|it| it.strong_count() > 0);
+        memtables.push(memtable.watch());
+        memtable
+    }
+
+    pub(crate) fn memtable_bytes(&self) -> usize {
+        let memtables = lock(&self.memtables);
+        memtables.iter().filter_map(Weak::upgrade).map(|it| it.held_bytes.load(Relaxed)).sum()
     }
 
     pub(crate) fn refuse(&self, what: impl Into<String>) -> Error {

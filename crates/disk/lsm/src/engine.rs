@@ -107,7 +107,7 @@ impl Lsm {
         directory.config.monitor.attach(&store);
         Ok(Self {
             store,
-            content: Content::new(Memtable::new(directory.config.memtable_bytes), files),
+            content: Content::new(directory.new_memtable(directory.config.memtable_bytes), files),
             frozen: 0,
             retired: Vec::new(),
             views: Arc::new(()),
@@ -205,7 +205,8 @@ impl Lsm {
         self.finish_flush()?;
         self.store.or_fail(transfer::adopt(&self.store, listing, table, key, value))?;
         self.retired.push(self.content.memtable.watch());
-        self.content = Content::new(Memtable::new(self.memtable_bytes), self.store.newest()?.0);
+        let empty = self.store.directory.new_memtable(self.memtable_bytes);
+        self.content = Content::new(empty, self.store.newest()?.0);
         self.parts = Parts::default();
         self.changes += 1;
         Ok(())
@@ -362,7 +363,7 @@ impl Lsm {
         self.finish_flush()?;
         if !self.content.memtable.is_empty() || self.replacements() > 0 || self.parts.last_frozen {
             debug_assert_eq!(self.frozen, 0, "two flushes are under way");
-            let empty = Memtable::new(self.memtable_bytes);
+            let empty = self.store.directory.new_memtable(self.memtable_bytes);
             let memtable = std::mem::replace(&mut self.content.memtable, empty);
             self.push(Layer::new(memtable, Ranges::new(), BTreeMap::new()));
             self.frozen = self.content.layers.len();

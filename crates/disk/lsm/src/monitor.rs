@@ -139,6 +139,24 @@ impl LsmMonitor {
         self.store().and_then(|store| store.newest().ok()).map_or(0, |(files, _)| files.disk_bytes)
     }
 
+    /// The memory of the block cache.
+    pub fn cached_bytes(&self) -> usize {
+        self.store().map_or(0, |store| store.directory.cache.held_bytes())
+    }
+
+    /// The memory of the memtables, with those that only views keep.
+    pub fn memtable_bytes(&self) -> usize {
+        self.store().map_or(0, |store| store.directory.memtable_bytes())
+    }
+
+    /// Evicts cached blocks that were not used since the last call, down to the cache's share of
+    /// the data or its fixed size, halved `halvings` times.
+    pub fn sweep_cache(&self, halvings: u32) {
+        if let Some(store) = self.store() {
+            store.directory.cache.sweep(halvings);
+        }
+    }
+
     /// Continues `scrub` on this thread for about `bytes`, or to the end of its pass, and returns
     /// the bytes read. Damage is recorded as if a read had met it.
     ///

@@ -34,6 +34,8 @@ pub struct ServeConfig {
     pub drain: Duration,
     /// For `https://` addresses; `None`: their connections are closed.
     pub tls: Option<Arc<Tls>>,
+    /// See [`ListenConfig::before_sleep`].
+    pub before_sleep: fn(),
     /// The settings for serving requests.
     pub settings: Settings,
     /// The metrics; shared with the backend.
@@ -45,7 +47,7 @@ pub struct ServeConfig {
 
 impl Default for ServeConfig {
     fn default() -> Self {
-        let ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls } =
+        let ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls, before_sleep } =
             ListenConfig::default();
         let (settings, metrics, services) = Default::default();
         Self {
@@ -55,6 +57,7 @@ impl Default for ServeConfig {
             threads,
             drain,
             tls,
+            before_sleep,
             settings,
             metrics,
             services,
@@ -73,7 +76,15 @@ pub fn serve(backend: impl Backend, config: &ServeConfig) -> Result<Running, Ser
 
 fn listen(front: Front, config: &ServeConfig) -> Result<Running, ServeError> {
     let ServeConfig {
-        listen, listen_http, listen_metrics, threads, drain, tls, mut services, ..
+        listen,
+        listen_http,
+        listen_metrics,
+        threads,
+        drain,
+        tls,
+        before_sleep,
+        mut services,
+        ..
     } = config.clone();
     let transport = Arc::clone(&front.connection.transport);
     let front = Arc::new(front.with_readers(Arc::new(ReaderThreads)));
@@ -81,7 +92,8 @@ fn listen(front: Front, config: &ServeConfig) -> Result<Running, ServeError> {
         tikv.attach_users(Arc::<Front>::downgrade(&front));
     }
     services.insert(0, front);
-    let config = ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls };
+    let config =
+        ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls, before_sleep };
     server::serve(&transport, services, &config)
 }
 

@@ -40,6 +40,17 @@ impl Reader {
         Self { view, state, layers, caches }
     }
 
+    /// The memory of the cache of newest versions.
+    pub fn key_cache_bytes(&self) -> usize {
+        self.caches.keys.held_bytes()
+    }
+
+    /// Drops what was not used since the last call from that cache, down to its share of
+    /// `live_bytes` of data.
+    pub fn sweep_key_cache(&self, live_bytes: u64) {
+        self.caches.keys.sweep(crate::cache::CacheBounds::share_of(live_bytes));
+    }
+
     /// The newest revision; 1 in an empty store.
     pub fn revision(&self) -> i64 {
         self.state.revision

@@ -28,8 +28,8 @@ pub use backup_metrics::BackupMetrics;
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{
-    Bug, CorruptionChecks, DiskSettings, EngineSettings, ExtensionConfig, ExtensionConfigs,
-    FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig,
+    Bug, CacheBudget, CorruptionChecks, DiskSettings, EngineSettings, ExtensionConfig,
+    ExtensionConfigs, FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig,
 };
 pub use identity::identity;
 pub use in_force::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, quota_text};

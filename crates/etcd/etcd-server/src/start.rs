@@ -164,7 +164,8 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let mut limits = config.store_limits;
     // An operator who bounds the block cache is short of memory.
     let cache_bytes = config.engine.cache_bytes.unwrap_or(usize::MAX);
-    limits.key_cache_bytes_max = limits.key_cache_bytes_max.min(cache_bytes / 2);
+    limits.key_cache_bytes_max =
+        limits.key_cache_bytes_max.min(cache_bytes / 2).min(config.cache_budget.key_cache);
     if config.makes(Bug::RunsUnbounded) {
         limits.run_bytes_max = usize::MAX;
     }
@@ -340,6 +341,7 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
     let mut usual = NodeConfig::new(raft, incarnation);
     usual.batch_spacing_ns_max = nanoseconds(BATCH_SPACING_MAX.min(config.heartbeat_interval / 10));
     usual.apply_lag_max = config.limits.apply_lag_max;
+    usual.cache_bytes_max = usual.cache_bytes_max.min(config.cache_budget.raft_log as u64);
     if let Some(lower) = &config.lower_limits {
         lower.lower_node(&mut usual);
     }
@@ -354,7 +356,7 @@ fn group_config(config: &ServerConfig, mode: Option<&AccountMode>) -> GroupConfi
         commands: commands(config, mode),
         snapshot_count: config.snapshot_count,
         snapshot_catchup_entries: config.snapshot_catchup_entries,
-        flight_bytes_max: config.flight_recorder_bytes,
+        flight_bytes_max: config.flight_recorder_bytes.min(config.cache_budget.flight_recorder),
     }
 }
 
@@ -419,7 +421,7 @@ fn share(
     let mut watch_limits = WatchLimits {
         watchers_max: config.limits.watchers_max,
         stream_watchers_max: config.limits.stream_watchers_max,
-        ..WatchLimits::default()
+        ..WatchLimits::default().within(config.cache_budget.watches)
     };
     if let Some(lower) = &config.lower_limits {
         lower.lower_watches(&mut watch_limits);

@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | `health` | the log of findings | time |
 //! | `scrub` | its position in the table files | time, the disk |
+//! | `memory` | the aging of caches, and their metric | time |
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
 //! | `names` | the log's names of members | time, the disk |
 //! | `directories` | the data that is set aside | time, the disk |
@@ -20,6 +21,7 @@ mod engines;
 mod extension;
 mod health;
 mod member;
+mod memory;
 mod memory_volumes;
 mod peers;
 mod ports;

@@ -52,6 +52,7 @@ impl Member {
         let disk = space::watch(&process, &config.data_dir, user, Box::new(handle.clone()))?;
         process.observers.extend([names, aside]);
         process.tasks.push(disk);
+        process.memory.attach(handle.clone(), Some(Arc::clone(handle.host())));
         let mut member = Self {
             process,
             handle: handle.clone(),

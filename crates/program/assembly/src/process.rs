@@ -4,12 +4,12 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::Context;
 use quorate_duties::DiskUser;
-use quorate_etcd_api::{Settings, feed::FeedClock, metrics::Metrics};
+use quorate_etcd_api::{Settings, backend::Backend, feed::FeedClock, metrics::Metrics};
 use quorate_etcd_server::{ServerConfig, Started, start_with};
 use quorate_host::{Env, HostBuilder, Identity, Jobs, Peers, Turns};
 use quorate_tasks::{Runtime, Task};
 
-use crate::{AlarmPort, Attachments, Extension, Ports, engines, health, space};
+use crate::{AlarmPort, Attachments, Extension, Ports, engines, health, memory::MemoryTask, space};
 
 /// A server process, with its log of findings and its scrub. Its tasks end when it is dropped.
 #[derive(Debug)]
@@ -24,6 +24,7 @@ pub struct Process {
     pub observers: Vec<Task>,
     /// The tasks that run to the end.
     pub tasks: Vec<Task>,
+    pub(crate) memory: MemoryTask,
     pub(crate) extensions: Vec<&'static dyn Extension>,
 }
 
@@ -40,7 +41,9 @@ impl Process {
             .context("start a thread")?;
         let scrub = engines::watch(&ports.runtime, &config, &metrics)?;
         let tasks = Vec::from_iter(scrub);
-        Ok(Self { config, metrics, ports, observers: vec![findings], tasks, extensions })
+        let memory =
+            MemoryTask::start(&ports.runtime, &config, &metrics).context("start a thread")?;
+        Ok(Self { config, metrics, ports, observers: vec![findings], tasks, memory, extensions })
     }
 
     /// Opens the log and the state of a member that runs Raft; `open` may add further groups. The
@@ -86,6 +89,11 @@ impl Process {
     ) -> anyhow::Result<()> {
         self.tasks.push(space::watch(self, dir, user, member)?);
         Ok(())
+    }
+
+    /// Has the caches of a member in another mode of consensus follow its load.
+    pub fn age_caches(&self, member: impl Backend) {
+        self.memory.attach(member, None);
     }
 
     /// The settings of etcd's API, with the attached layers.

@@ -32,6 +32,7 @@ pub use extension::{
     absent_extensions, command, commands, extension_codes, extensions, install,
 };
 pub use flags::{configured_member, grammar as server_grammar};
+pub use quorate_host::allocator;
 
 /// Runs a server until it stops, or prints its help or version. `program` is the name for messages.
 pub fn run_server(

@@ -58,8 +58,8 @@ pub use datadir::{
 };
 pub use env::{
     Activity, Clock, EntryClock, Env, IDLE_PAUSE, Idleness, Job, Jobs, NeverYield, NoObserver,
-    Observed, Observer, PeerFault, PeerScreen, Peers, Turns, WarningThrottle, milliseconds,
-    nanoseconds, wall_clock, wall_clock_ms,
+    Observed, Observer, PeerFault, PeerScreen, Peers, Turns, WarningThrottle, allocator,
+    milliseconds, nanoseconds, wall_clock, wall_clock_ms,
 };
 pub use error::Error;
 pub use host::{

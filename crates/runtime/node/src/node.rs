@@ -479,6 +479,11 @@ impl Node {
         self.shared.config.incarnation
     }
 
+    /// The size of the entries that all groups keep in memory.
+    pub fn cached_entry_bytes(&self) -> u64 {
+        self.shared.budget.held().cache_bytes
+    }
+
     /// The first entry of each term in the log of `group`, in order.
     pub fn log_terms(&self, group: GroupId) -> impl DoubleEndedIterator<Item = EntryId> {
         self.core(group).map(Core::log_terms).into_iter().flatten()

@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc, thread, time::Duration};
 
+use quorate_host::allocator;
 use tokio::{
     runtime::{Builder, EnterGuard, Handle},
     sync::oneshot,
@@ -94,7 +95,8 @@ impl Runtime {
         if let Some(simulation) = &self.simulation {
             return Ok(TaskThread(Executor::Simulated(Arc::clone(simulation))));
         }
-        let executor = enable(&mut Builder::new_current_thread()).build()?;
+        let mut builder = Builder::new_current_thread();
+        let executor = enable(&mut builder).on_thread_park(allocator::trim_if_asked).build()?;
         let handle = executor.handle().clone();
         let (running, dropped) = oneshot::channel();
         thread::Builder::new().name(name.into()).spawn(move || executor.block_on(dropped))?;

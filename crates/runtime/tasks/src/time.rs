@@ -68,6 +68,11 @@ impl Runtime {
         *self.idleness.lock() = idleness;
     }
 
+    /// Whether the member is idle, so that the tasks rest.
+    pub fn is_idle(&self) -> bool {
+        self.idleness.lock().is_idle()
+    }
+
     /// Ends the rest of all tasks.
     pub fn note_work(&self) {
         self.idleness.lock().note_work();

@@ -33,7 +33,7 @@ pub use quorate_rpc::{
 
 pub use self::{
     families::Metrics,
-    process::{process_cpu_seconds, process_resident_bytes},
+    process::{process_anonymous_bytes, process_cpu_seconds, process_resident_bytes},
 };
 use crate::trace::TraceSettings;
 

@@ -56,6 +56,11 @@ pub fn process_resident_bytes() -> Option<u64> {
     memory_bytes("VmRSS:")
 }
 
+/// The part of the resident memory that no file backs.
+pub fn process_anonymous_bytes() -> Option<u64> {
+    memory_bytes("RssAnon:")
+}
+
 fn memory_bytes(name: &str) -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;

@@ -37,6 +37,8 @@ struct Kept {
     revisions: BTreeMap<i64, Arc<RevisionEvents>>,
     order: VecDeque<(usize, Name)>,
     bytes: usize,
+    /// The number of entries that came since the last aging, evicted ones included.
+    added: usize,
 }
 
 /// The key of a cache entry.
@@ -101,6 +103,17 @@ impl HistoryCache {
         }
     }
 
+    /// Drops the entries that came before the last call. Returns the bytes of the others.
+    pub(crate) fn age(&self) -> usize {
+        let mut kept = self.kept.lock();
+        let recent = std::mem::take(&mut kept.added);
+        while kept.order.len() > recent {
+            kept.evict_oldest();
+        }
+        kept.order.shrink_to(2 * recent);
+        kept.bytes
+    }
+
     /// Clears the cache, after the state was replaced.
     pub(crate) fn clear(&self) {
         *self.kept.lock() = Kept::default();
@@ -117,11 +130,16 @@ impl Kept {
     fn note(&mut self, bytes: usize, name: Name, bytes_max: usize) {
         self.bytes += bytes;
         self.order.push_back((bytes, name));
+        self.added = self.added.saturating_add(1);
         while self.bytes > bytes_max {
-            let Some((bytes, oldest)) = self.order.pop_front() else { break };
-            self.bytes -= bytes;
-            self.forget(&oldest);
+            self.evict_oldest();
         }
+    }
+
+    fn evict_oldest(&mut self) {
+        let (bytes, oldest) = self.order.pop_front().expect("`order` names each entry");
+        self.bytes -= bytes;
+        self.forget(&oldest);
     }
 
     fn forget(&mut self, name: &Name) {
@@ -338,5 +356,20 @@ mod tests {
         let history = CachedHistory { reader: &reader, cache: &cache };
         assert_eq!(before(&history, 4), None);
         assert!(history.revisions(&[3], 1 << 20).is_err());
+    }
+
+    #[test]
+    fn aging_drops_what_came_before_the_last_aging() {
+        let reader = store(5).reader();
+        let cache = HistoryCache::new(1 << 20);
+        let history = CachedHistory { reader: &reader, cache: &cache };
+        let kept_after = |revisions: &[i64]| {
+            history.revisions(revisions, 1 << 20).unwrap();
+            assert_eq!(cache.age(), cache.bytes());
+            cache.kept.lock().revisions.keys().copied().collect::<Vec<_>>()
+        };
+        assert_eq!(kept_after(&[3, 4]), [3, 4]);
+        assert_eq!(kept_after(&[5]), [5]);
+        assert_eq!(cache.age(), 0);
     }
 }

@@ -42,10 +42,6 @@ pub struct Watches {
     watchers_max: u64,
 }
 
-/// The size of the cache shared by watches that read the same previous values or the same part of
-/// history.
-const HISTORY_BYTES_MAX: usize = 8 << 20;
-
 /// The limit on the unsent bytes of all streams. Beyond it, those that hold most take only one
 /// revision at a time.
 const HELD_BYTES_MAX: u64 = 64 << 20;
@@ -76,7 +72,7 @@ impl Watches {
             hub: Mutex::new(WatchHub::new(revision, limits)),
             slots: Mutex::default(),
             listed: StreamList::default(),
-            history: HistoryCache::new(HISTORY_BYTES_MAX),
+            history: HistoryCache::new(limits.history_bytes_max),
         }
     }
 
@@ -155,6 +151,13 @@ impl Watches {
             slot.end.get_or_init(|| reason);
             slot.wake();
         }
+    }
+
+    /// Drops what was cached before the last call, and the index of keys below the revision
+    /// `index_from`. Returns the memory that the caches still hold, roughly.
+    pub fn age(&self, index_from: i64) -> usize {
+        let aging = self.hub.lock().age();
+        aging.finish(index_from) + self.history.age()
     }
 
     /// The hub's statistics.

@@ -36,6 +36,7 @@ pub(crate) struct LsmState {
     lsm: Lsm,
     /// Bytes of all keys and values. Every commit stores it.
     live_bytes: u64,
+    memtable_bytes_max: usize,
     dir: StateDir,
     /// Dropped after `lsm`.
     draft: Draft,
@@ -138,7 +139,8 @@ impl LsmState {
         let vfs = Arc::clone(dir.vfs());
         let lsm =
             Lsm::open_locked(vfs, dir.path(), held, config.with(resources), &VERSIONED_TABLES)?;
-        Ok(Self { lsm, live_bytes: 0, dir: dir.clone(), draft })
+        let memtable_bytes_max = resources.memtable_bytes_max;
+        Ok(Self { lsm, live_bytes: 0, memtable_bytes_max, dir: dir.clone(), draft })
     }
 
     /// Makes the durable content the state of the directory, unless it is already.
@@ -197,7 +199,8 @@ impl LsmState {
 
     fn set_live_bytes(&mut self, live_bytes: u64) {
         self.live_bytes = live_bytes;
-        self.lsm.resize_memtable(memtable_for(self.dir.config(), live_bytes));
+        let bytes = memtable_for(self.dir.config(), live_bytes);
+        self.lsm.resize_memtable(bytes.min(self.memtable_bytes_max));
     }
 
     /// Upgrades the format of new files if the state that `get` reads rules out a downgrade.

@@ -32,6 +32,11 @@ use bytes::Bytes;
 use self::shard::Shard;
 use crate::schema::{KeyMeta, Rev};
 
+/// The cache takes the live data's size divided by this for keys. That holds them all unless their
+/// values are shorter than about 300 bytes.
+const CACHED_KEYS_SHARE: u64 = 2;
+/// It takes the live data's size divided by this for values.
+const CACHED_VALUES_SHARE: u64 = 16;
 /// Longer keys are not cached.
 const KEY_BYTES_MAX: usize = 512;
 /// Longer values are not cached: the engine shares them without a copy.
@@ -61,6 +66,14 @@ pub(crate) enum Cached {
 pub(crate) struct CacheBounds {
     pub(crate) keys: usize,
     pub(crate) values: usize,
+}
+
+impl CacheBounds {
+    /// The cache's share of `live_bytes` of data.
+    pub(crate) fn share_of(live_bytes: u64) -> Self {
+        let share = |divisor| usize::try_from(live_bytes / divisor).unwrap_or(usize::MAX);
+        Self { keys: share(CACHED_KEYS_SHARE), values: share(CACHED_VALUES_SHARE) }
+    }
 }
 
 pub(crate) struct KeyCache {
@@ -159,6 +172,19 @@ impl KeyCache {
             // Freed outside of the lock.
             let _old = std::mem::replace(&mut *lock(shard), Shard::new(revision));
         }
+    }
+
+    /// Drops keys and values that were not used since the last sweep, down to `kept`.
+    pub(crate) fn sweep(&self, kept: CacheBounds) {
+        let kept = CacheBounds { keys: kept.keys / SHARDS, values: kept.values / SHARDS };
+        for shard in &self.shards {
+            lock(shard).sweep(kept);
+        }
+    }
+
+    /// The memory of the keys and values.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.shards.iter().map(lock).map(|shard| shard.bytes + shard.value_bytes).sum()
     }
 
     fn shard_bounds(&self) -> CacheBounds {

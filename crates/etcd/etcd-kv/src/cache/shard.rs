@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::CacheBounds;
 use crate::schema::{KeyMeta, Rev};
 
 /// The entries that one set of the index can name. A set is as large as a cache line.
@@ -185,6 +186,30 @@ impl Shard {
         self.forgotten = self.forgotten.max(revision);
         if let Some(nth) = self.position(key, hash) {
             self.evict(nth);
+        }
+    }
+
+    /// Passes each entry once if the shard is above `kept`, and drops unused keys and values down to
+    /// that.
+    pub(super) fn sweep(&mut self, kept: CacheBounds) {
+        if self.bytes <= kept.keys && self.value_bytes <= kept.values {
+            return;
+        }
+        // Backwards, since an eviction moves the last entry into the free position.
+        for nth in (0..self.entries.len()).rev() {
+            let Some(entry) = self.entries.get_mut(nth) else { break };
+            if std::mem::take(&mut entry.was_used) {
+                continue;
+            }
+            if self.bytes > kept.keys {
+                self.evict(nth);
+            } else if self.value_bytes > kept.values {
+                self.value_bytes -= value_bytes(entry.value.take().as_deref());
+            }
+        }
+        self.entries.shrink_to(self.entries.len() * 5 / 4);
+        if self.entries.is_empty() {
+            self.sets = Vec::new();
         }
     }
 

@@ -156,3 +156,28 @@ fn used_key_outlives_those_that_were_only_written() {
     }
     assert!(shard.touch(&key(1), 1).is_none());
 }
+
+#[test]
+fn sweep_keeps_used_keys_and_its_share() {
+    let cache = cache_of(8 << 20, 8 << 20);
+    let key = u32::to_be_bytes;
+    for number in 0..2_000 {
+        cache.replace(&key(number), put_at(5), None, Some(&[7; 100]));
+    }
+    let all = held_bytes(&cache);
+    cache.sweep(CacheBounds::share_of(100 << 20));
+    assert_eq!(cache.held_bytes(), all + 2_000 * 148);
+    assert!((0..500).all(|number| cache.newest(&key(number)).is_some()));
+    cache.sweep(CacheBounds { keys: 8 << 20, values: 0 });
+    assert_eq!((held_bytes(&cache), value_bytes(&cache)), (all, 500 * 148));
+    assert!((0..500).all(|number| cache.newest(&key(number)).is_some()));
+    cache.sweep(CacheBounds::share_of(0));
+    assert_eq!(held_bytes(&cache), all / 4);
+    cache.sweep(CacheBounds::share_of(0));
+    assert_eq!(cache.held_bytes(), 0);
+    // A reader from before the swept change must not bring its older version back.
+    cache.offer(&key(0), put_at(3), 4);
+    assert_eq!(cache.newest(&key(0)), None);
+    cache.offer(&key(0), put_at(5), 5);
+    assert_eq!(cache.newest(&key(0)), Some(put_at(5)));
+}

@@ -46,13 +46,8 @@ use crate::{
 
 /// The approximate number of bytes by which a row of the history exceeds the command that put it.
 const ROW_OVERHEAD_BYTES: usize = 48;
-/// The cache of newest versions takes the live data's size divided by this for keys. That holds
-/// them all unless their values are shorter than about 300 bytes.
-const CACHED_KEYS_SHARE: u64 = 2;
-/// The same cache takes the live data's size divided by this for values.
-const CACHED_VALUES_SHARE: u64 = 16;
-/// Keys and values may each take this much however little data there is. They take only what they
-/// need.
+/// Keys and values may each take this much however little data there is, for as long as they are
+/// in use.
 const KEY_CACHE_BYTES_LEAST: usize = 8 << 20;
 /// Values take at most this fraction of [`StoreLimits::key_cache_bytes_max`], and keys the rest.
 const CACHED_VALUES_LIMIT_SHARE: usize = 4;
@@ -84,16 +79,11 @@ impl StoreLimits {
     /// The bounds of the cache of newest versions for `live_bytes` of data.
     pub(crate) fn key_cache_bounds(&self, live_bytes: u64) -> CacheBounds {
         // Whole mebibytes, so that the bounds rarely change.
-        let share = |divisor: u64| {
-            let bytes = (live_bytes / divisor) >> 20 << 20;
-            usize::try_from(bytes).unwrap_or(usize::MAX).max(KEY_CACHE_BYTES_LEAST)
-        };
+        let bound = |share: usize| (share >> 20 << 20).max(KEY_CACHE_BYTES_LEAST);
+        let share = CacheBounds::share_of(live_bytes);
         let values_max = self.key_cache_bytes_max / CACHED_VALUES_LIMIT_SHARE;
-        let values = share(CACHED_VALUES_SHARE).min(values_max);
-        CacheBounds {
-            keys: share(CACHED_KEYS_SHARE).min(self.key_cache_bytes_max - values),
-            values,
-        }
+        let values = bound(share.values).min(values_max);
+        CacheBounds { keys: bound(share.keys).min(self.key_cache_bytes_max - values), values }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{ReadError, RevisionEvents};
 
 /// The most bytes of an event's pairs that are encoded ahead. Larger ones are shared as they are,
 /// since their copy would cost more than their encoding.
-const ENCODED_BYTES_MAX: usize = 2 << 10;
+pub(super) const ENCODED_BYTES_MAX: usize = 2 << 10;
 /// Spreads the events of one revision over the table. It is odd, so they do not collide.
 const EVENT_STRIDE: usize = 0x9e37_79b1;
 
@@ -120,6 +120,17 @@ impl EncodedEvents {
             *slot = Some((id, built.clone()));
         }
         Ok(built)
+    }
+
+    /// Drops the events below `revision`. Returns the memory of the table and of the other events.
+    pub(super) fn drop_before(&self, revision: i64) -> usize {
+        let Some(slots) = self.slots.get() else { return 0 };
+        let kept = slots.iter().filter_map(|slot| {
+            let mut slot = slot.lock().ok()?;
+            slot.take_if(|(id, _)| id.revision < revision);
+            slot.as_ref().map(|(_, built)| built.bytes)
+        });
+        size_of_val(&**slots) + kept.sum::<usize>()
     }
 
     /// Consecutive revisions take consecutive slots. The two forms of an event are half a table

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    WatchLimits, WatchStream,
+    Aging, WatchLimits, WatchStream,
     encoded::EncodedEvents,
     key_index::KeyIndex,
     range_index::{KeySet, RangeIndex},
@@ -75,6 +75,8 @@ impl SharedWork {
 pub struct WatchHub {
     limits: WatchLimits,
     revision: i64,
+    /// The newest revision at the last [aging](Self::age).
+    aged_revision: i64,
     ring: Ring,
     /// Replaced with the store. A stream takes it before its view, so no view of an earlier store
     /// adds to it.
@@ -95,6 +97,7 @@ impl WatchHub {
             shared: SharedWork::new(&limits),
             limits,
             revision,
+            aged_revision: revision,
             interest: RangeIndex::default(),
             pending: BTreeMap::new(),
             surveyed: None,
@@ -180,6 +183,16 @@ impl WatchHub {
             self.pending.values_mut().for_each(|first| *first = Some(first.unwrap_or(from)));
         }
         self.pending.keys().copied().collect()
+    }
+
+    /// Begins to drop the revisions that were published before the last call, except those that a
+    /// stream has yet to fetch: history may be compacted before a slow stream reads it.
+    pub fn age(&mut self) -> Aging {
+        let recent_from = std::mem::replace(&mut self.aged_revision, self.revision) + 1;
+        let kept_from = self.pending.values().flatten().copied().fold(recent_from, i64::min);
+        let dropped = self.ring.take_before(kept_from);
+        let shared = Arc::clone(&self.shared);
+        Aging { dropped, kept_from, ring_bytes: self.ring.bytes(), shared }
     }
 
     /// The first revision that concerns `stream` and that it has not fetched.

@@ -218,7 +218,14 @@ impl KeyIndex {
         Ok(span)
     }
 
-    #[cfg(test)]
+    /// Drops the spans that end below `revision`.
+    pub(super) fn drop_before(&self, revision: i64) {
+        let Spans { by_first, order, bytes } = &mut *lock(&self.spans);
+        let dropped = by_first.extract_if(..revision, |_, span| span.last < revision);
+        *bytes -= dropped.map(|(_, span)| span.bytes()).sum::<usize>();
+        order.retain(|first| by_first.contains_key(first));
+    }
+
     pub(super) fn bytes(&self) -> usize {
         lock(&self.spans).bytes
     }

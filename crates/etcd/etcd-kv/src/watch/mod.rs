@@ -59,6 +59,7 @@
 //! Sources: etcd `server/storage/mvcc/{watchable_store,watcher,watcher_group}.go`,
 //! `server/etcdserver/api/v3rpc/watch.go`; its issues 15220, 17529, 18089, 20221.
 
+mod aging;
 mod batch;
 mod catch_up;
 mod delivery;
@@ -81,6 +82,7 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 
 pub use self::stream::MEMBER_IS_FULL;
 pub use self::{
+    aging::Aging,
     encoded::is_shared_encoded,
     hub::{StreamId, WatchHub, WatchStats},
     message::{EventPart, WatchMessage},
@@ -100,7 +102,7 @@ pub const CATCH_UP_REVISIONS_MAX: usize = 1000;
 const FRAGMENT_BYTES: usize = 2 << 20;
 
 /// Bounds of one hub and its streams.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchLimits {
     /// Most revisions kept in the ring.
     pub ring_revisions_max: usize,
@@ -113,6 +115,8 @@ pub struct WatchLimits {
     pub key_index_bytes_max: usize,
     /// Most events whose encoding is kept for other streams; each has about 2 KiB at most.
     pub encoded_events_max: usize,
+    /// Most bytes of the caller's cache of what streams have read from history.
+    pub history_bytes_max: usize,
     /// Size at which a response of several revisions is closed. A single revision is never divided
     /// by this limit.
     pub response_bytes_max: usize,
@@ -136,6 +140,27 @@ pub struct WatchLimits {
     pub stream_answers_max: usize,
 }
 
+impl WatchLimits {
+    /// The most memory of the caches that streams share.
+    pub fn cache_bytes(&self) -> usize {
+        let encoded_bytes = self.encoded_events_max * encoded::ENCODED_BYTES_MAX;
+        self.ring_bytes_max + self.key_index_bytes_max + self.history_bytes_max + encoded_bytes
+    }
+
+    /// These limits, with the caches smaller by one factor so that they fit into `bytes_max`.
+    #[must_use]
+    pub fn within(self, bytes_max: usize) -> Self {
+        let divisor = self.cache_bytes().div_ceil(bytes_max.max(1)).max(1);
+        Self {
+            ring_bytes_max: self.ring_bytes_max / divisor,
+            key_index_bytes_max: self.key_index_bytes_max / divisor,
+            encoded_events_max: self.encoded_events_max / divisor,
+            history_bytes_max: self.history_bytes_max / divisor,
+            ..self
+        }
+    }
+}
+
 impl Default for WatchLimits {
     fn default() -> Self {
         Self {
@@ -144,6 +169,7 @@ impl Default for WatchLimits {
             pull_bytes_max: 1 << 20,
             key_index_bytes_max: 16 << 20,
             encoded_events_max: 8 * 1024,
+            history_bytes_max: 8 << 20,
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
             revision_events_max: 1 << 16,

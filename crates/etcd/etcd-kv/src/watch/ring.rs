@@ -53,6 +53,14 @@ impl Ring {
         }
     }
 
+    /// Removes the revisions below `revision`.
+    pub(super) fn take_before(&mut self, revision: i64) -> Vec<Arc<RevisionEvents>> {
+        let count = self.revisions.partition_point(|it| it.revision < revision);
+        let taken: Vec<_> = self.revisions.drain(..count).collect();
+        self.bytes -= taken.iter().map(|it| size_bytes(it)).sum::<usize>();
+        taken
+    }
+
     /// Forgets everything.
     pub(super) fn clear(&mut self) {
         self.revisions.clear();

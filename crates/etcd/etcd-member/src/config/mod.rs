@@ -6,6 +6,7 @@
 #[cfg(feature = "mutants")]
 mod breaks;
 mod bugs;
+mod cache_budget;
 mod disk;
 mod engine;
 mod extensions;
@@ -16,6 +17,7 @@ mod settings;
 #[cfg(feature = "mutants")]
 pub use breaks::Breaks;
 pub use bugs::Bug;
+pub use cache_budget::CacheBudget;
 pub use disk::DiskSettings;
 pub use engine::EngineSettings;
 pub use extensions::{ExtensionConfig, ExtensionConfigs};

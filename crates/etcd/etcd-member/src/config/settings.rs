@@ -168,6 +168,8 @@ pub struct ServerConfig {
     pub memtable_bytes: usize,
     /// The log-structured engines' cache, compaction and scrub.
     pub engine: super::EngineSettings,
+    /// The shares of the caches in a limit on the process's memory.
+    pub cache_budget: super::CacheBudget,
     /// Lower values for limits without a flag; `None`: the defaults.
     pub lower_limits: Option<super::LowerLimits>,
     /// How much memory the flight recorder takes, in bytes; 0: there is none.
@@ -272,6 +274,7 @@ impl Default for ServerConfig {
             absent_extensions: Vec::new(),
             memtable_bytes: quorate_storage::EngineConfig::default().memtable_bytes,
             engine: super::EngineSettings::default(),
+            cache_budget: super::CacheBudget::UNLIMITED,
             lower_limits: None,
             flight_recorder_bytes: quorate_flight::RING_BYTES_DEFAULT,
             unsafe_no_fsync: false,

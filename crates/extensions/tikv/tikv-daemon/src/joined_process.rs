@@ -96,6 +96,7 @@ fn open_front(store: &JoinedStore, traces: Option<&Traces>) -> anyhow::Result<Ru
         listen_metrics: config.listen_metrics.clone(),
         threads: config.client_threads,
         tls: config.client_tls.clone(),
+        before_sleep: quorate_daemon::allocator::trim_if_asked,
         ..ListenConfig::default()
     };
     let running = server::serve(&transport, store.services(), &listen)?;

@@ -312,6 +312,7 @@ impl Draft {
             absent_extensions: super::added::get().absent.iter().map(|(name, _)| *name).collect(),
             memtable_bytes: self.memtable_bytes,
             engine: self.engine.clone(),
+            cache_budget: quorate_etcd_member::CacheBudget::UNLIMITED,
             lower_limits: None,
             flight_recorder_bytes: self.flight_recorder_bytes,
             unsafe_no_fsync: self.unsafe_no_fsync,

@@ -19,6 +19,7 @@ pub(crate) mod bootstrap;
 pub mod descriptors;
 mod directories;
 mod engines;
+mod memory;
 pub mod metrics;
 mod rebuild;
 pub mod sd_notify;

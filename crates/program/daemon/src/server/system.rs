@@ -6,10 +6,11 @@ use anyhow::Context;
 use quorate_assembly::{Ports, Process};
 use quorate_etcd_api::{Settings, metrics::Metrics, serve::ServeConfig};
 use quorate_etcd_server::ServerConfig;
+use quorate_host::allocator;
 use quorate_tasks::Runtime;
 use quorate_vfs::{RealVfs, Vfs};
 
-use super::{ProcessEvent, descriptors, engines, vfs::no_fsync::UnsyncedVfs};
+use super::{ProcessEvent, descriptors, engines, memory, vfs::no_fsync::UnsyncedVfs};
 use crate::{
     extension::extensions,
     flags::{Settings as ProcessSettings, TlsPlans},
@@ -19,13 +20,14 @@ use crate::{
     traces::Traces,
 };
 
-/// `config` with its certificates and the engines' resources.
+/// `config` with its certificates, its budget of memory and the engines' resources.
 pub(super) fn provide(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<ServerConfig> {
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
-    let engine = engines::provide(&config.engine);
-    Ok(ServerConfig { engine, client_tls, peer_tls, ..config.clone() })
+    let config = memory::fit(config);
+    let engine = engines::provide(&config);
+    Ok(ServerConfig { engine, client_tls, peer_tls, ..config })
 }
 
 /// Starts a process on the system's clock, threads, disk and sockets, and the export of its traces.
@@ -68,6 +70,7 @@ pub fn client_port(
         listen_metrics: config.listen_metrics.clone(),
         threads: config.client_threads,
         tls: config.client_tls.clone(),
+        before_sleep: allocator::trim_if_asked,
         settings,
         metrics: Arc::clone(&process.metrics),
         ..ServeConfig::default()

@@ -4,6 +4,7 @@
 //! [`Env`] bundles the disk, the [`Clock`], the transport, background jobs and randomness. An
 //! [`Observer`] receives the events that metrics count.
 
+pub mod allocator;
 mod clock;
 mod idleness;
 mod log_throttle;

@@ -20,7 +20,10 @@ mod waker;
 
 use std::{
     path::Path,
-    sync::{Arc, OnceLock, Weak},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -91,9 +94,15 @@ pub struct Host {
     /// Serializes the creation and removal of groups' states.
     pub(crate) making: Mutex<()>,
     pub(crate) snapshot_env: SnapshotEnv,
+    pub(crate) cached_entry_bytes: AtomicU64,
 }
 
 impl Host {
+    /// The size of the log entries in memory, as of the Raft loop's last round.
+    pub fn cached_entry_bytes(&self) -> u64 {
+        self.cached_entry_bytes.load(Relaxed)
+    }
+
     /// The replica of `group`, if it is on this process.
     pub fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
         self.replicas.get(group)

@@ -118,6 +118,8 @@ impl RaftWaker<'_> {
         {
             threads.run_inline_with(with);
         }
+        // A peer's reader waits in its socket, and passes no other such point.
+        crate::allocator::trim_if_asked();
     }
 
     /// As [`RaftWaker::run_inline`], but after the other ready tasks of this thread, so that one

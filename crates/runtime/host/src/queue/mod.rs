@@ -244,6 +244,7 @@ impl<T> Queue<T> {
     /// Blocks until there is an item or a [call](Queue::call), the queue is closed, or `until` has
     /// passed (`None`: no deadline).
     pub(crate) fn wait(&self, until: Option<Instant>) {
+        crate::allocator::trim_if_asked();
         let mut state = self.state.lock();
         while state.items.is_empty() && !state.is_called && !state.closed {
             state.consumer = Consumer::Asleep;
@@ -263,6 +264,7 @@ impl<T> Queue<T> {
     /// Blocks until there is an item while the consumer is away or a [call](Queue::call_fallback),
     /// the queue is closed, or `until` has passed (`None`: no deadline).
     pub(crate) fn wait_as_fallback(&self, until: Option<Instant>) {
+        crate::allocator::trim_if_asked();
         let mut state = self.state.lock();
         while (state.consumer != Consumer::Away || state.items.is_empty())
             && !state.is_fallback_called

@@ -50,7 +50,7 @@ mod shutdown;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -339,6 +339,7 @@ impl RaftLoop {
         }
         // Each group appends or forwards its queued proposals here, as one batch.
         self.node.finish(now, &mut self.log, &mut self.effects);
+        self.host.cached_entry_bytes.store(self.node.cached_entry_bytes(), Relaxed);
         Ok(())
     }
 

@@ -167,6 +167,7 @@ impl HostBuilder {
             making: Mutex::default(),
             tuning: Mutex::default(),
             snapshot_env,
+            cached_entry_bytes: 0.into(),
         };
         let host = Arc::new(host);
         let groups = Vec::new();

@@ -300,6 +300,7 @@ impl Group {
         let durable = self.core.view().durable;
         let Amounts { cache_bytes, apply_bytes, .. } = round.allowance;
         self.cache.evict(self.applied.min(durable), cache_bytes);
+        self.cache.age(round.now, self.applied.min(durable));
         // A stalled state machine must not keep all newly committed entries in memory.
         self.cache.evict(durable, cache_bytes + apply_bytes);
     }

@@ -6,12 +6,15 @@
 
 use std::collections::VecDeque;
 
-use quorate_raft::{EntryRange, Index};
+use quorate_raft::{EntryRange, Index, Mono};
 
 use super::store::Entry;
 
 /// The overhead counted for each entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
+/// Applied entries stay for one to two such periods. A follower that lags more is served from the
+/// log.
+const AGING_PERIOD_NS: u64 = 5_000_000_000;
 
 /// The tail of a log.
 #[derive(Clone, Debug)]
@@ -19,12 +22,22 @@ pub(crate) struct EntryCache {
     first: Index,
     entries: VecDeque<Entry>,
     bytes: u64,
+    /// The time of the next aging.
+    ages_at: Mono,
+    /// The entries before this one were here at the last aging.
+    aged_before: Index,
 }
 
 impl EntryCache {
     /// An empty cache for a log that continues at `next`.
     pub(crate) fn new(next: Index) -> Self {
-        Self { first: next, entries: VecDeque::new(), bytes: 0 }
+        Self {
+            first: next,
+            entries: VecDeque::new(),
+            bytes: 0,
+            ages_at: Mono(0),
+            aged_before: next,
+        }
     }
 
     /// The index of the first cached entry, or of the next one if the cache is empty.
@@ -74,6 +87,17 @@ impl EntryCache {
             let Some(entry) = self.entries.pop_front() else { return };
             self.bytes -= cost(&entry);
             self.first = self.first.next();
+        }
+    }
+
+    /// Once in a period, drops the entries that were here a period ago, but none after `upto`.
+    #[inline]
+    pub(crate) fn age(&mut self, now: Mono, upto: Index) {
+        if now >= self.ages_at {
+            self.evict(upto.min(self.aged_before.previous()), 0);
+            self.entries.shrink_to(2 * self.entries.len());
+            self.aged_before = self.next();
+            self.ages_at = now.after(AGING_PERIOD_NS);
         }
     }
 
@@ -141,5 +165,17 @@ mod tests {
         cache.evict(Index(5), two);
         assert_eq!(terms(&cache, 4, 9).map(|found| found.len()), Some(2));
         assert_eq!(terms(&cache, 3, 9), None);
+    }
+
+    #[test]
+    fn aging_drops_old_entries_that_may_be_evicted() {
+        let mut cache = EntryCache::new(Index(1));
+        let mut first_after = |added, half_periods: u64, upto| {
+            cache.replace_from(cache.next(), &entries(1, added));
+            cache.age(Mono(half_periods * AGING_PERIOD_NS / 2), Index(upto));
+            cache.first().0
+        };
+        assert_eq!([first_after(3, 0, 3), first_after(2, 1, 5)], [1, 1]);
+        assert_eq!([first_after(0, 2, 5), first_after(0, 4, 4), first_after(0, 6, 5)], [4, 5, 6]);
     }
 }

@@ -56,6 +56,9 @@ const HANDOVER_MAX: usize = 256;
 /// A busy thread looks for ready sockets after this many tasks. The runtime's default is for short
 /// tasks, and a connection's turn may run hundreds of calls.
 const TURNS_BETWEEN_POLLS: u32 = 16;
+/// A helper thread ends after this time without a job. Jobs go to the waiting helpers in turn, so
+/// with more time a few jobs a second would keep all helpers of a burst, each with its own heap.
+const HELPER_IDLE_MAX: Duration = Duration::from_millis(500);
 
 /// The addresses and the number of threads to serve on.
 #[derive(Clone, Debug)]
@@ -73,6 +76,8 @@ pub struct ListenConfig {
     pub drain: Duration,
     /// For `https://` addresses; `None`: their connections are closed.
     pub tls: Option<Arc<Tls>>,
+    /// Called by each serving thread before it sleeps.
+    pub before_sleep: fn(),
 }
 
 impl Default for ListenConfig {
@@ -84,6 +89,7 @@ impl Default for ListenConfig {
             threads: 0,
             drain: drain::DRAIN_PERIOD,
             tls: None,
+            before_sleep: || {},
         }
     }
 }
@@ -181,8 +187,8 @@ impl ClientPort {
     /// # Errors
     /// [`ServeError::Listen`] names the address that failed; nothing is left open then.
     pub fn open(&self, listen: Vec<ListenAddress>) -> Result<Running, ServeError> {
-        let ListenConfig { threads, drain, tls, .. } = self.config.clone();
-        let config = ListenConfig { listen, threads, drain, tls, ..ListenConfig::default() };
+        let (listen_http, listen_metrics) = Default::default();
+        let config = ListenConfig { listen, listen_http, listen_metrics, ..self.config.clone() };
         Self { config, ..self.clone() }.start()
     }
 
@@ -208,7 +214,8 @@ impl ClientPort {
         let mut running =
             Running { port: self, addresses, closing, acceptor: None, stopping, threads };
         let mut workers = Vec::new();
-        let threads = (0..routers.len()).map(|number| NewThread::new(format!("client-{number}")));
+        let threads =
+            (0..routers.len()).map(|number| NewThread::new(format!("client-{number}"), &config));
         let threads = threads.collect::<Result<Vec<_>, _>>()?;
         let pool = ThreadPool::new(threads.iter().filter_map(NewThread::handle));
         for (number, (thread, router)) in threads.into_iter().zip(routers).enumerate() {
@@ -222,7 +229,7 @@ impl ClientPort {
             running.threads.push(thread.start(worker.run(guard))?);
         }
         let accepting = listen::accept_all(listeners, workers, slots, close);
-        running.acceptor = Some(NewThread::new("client-accept".into())?.start(accepting)?);
+        running.acceptor = Some(NewThread::new("client-accept".into(), &config)?.start(accepting)?);
         Ok(running)
     }
 }
@@ -264,11 +271,13 @@ struct NewThread {
 }
 
 impl NewThread {
-    fn new(name: String) -> Result<Self, ServeError> {
+    fn new(name: String, config: &ListenConfig) -> Result<Self, ServeError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(TURNS_BETWEEN_POLLS)
+            .on_thread_park(config.before_sleep)
             .thread_name(format!("{name}-read"))
+            .thread_keep_alive(HELPER_IDLE_MAX)
             .build()
             .map_err(ServeError::Thread)?;
         Ok(Self { name, runtime: Some(runtime) })

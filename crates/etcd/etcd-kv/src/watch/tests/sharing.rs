@@ -204,3 +204,60 @@ fn partly_read_revision_is_not_kept_for_a_later_watcher() {
     let rest = keys(&world.watch(&mut stream, &on("b", "", 2)));
     assert_eq!([first, rest].concat(), ["a", "a", "a", "b"]);
 }
+
+#[test]
+fn aging_drops_old_revisions_and_their_encodings() {
+    let mut world = World::new(WatchLimits::default());
+    let mut stream = stream_of(&mut world, &on("a", "", 0));
+    let mut age_after = |puts| {
+        world.puts("a", puts);
+        world.drain(&mut stream);
+        let bytes = world.hub.age().finish(0);
+        let stats = world.hub.stats();
+        (stats.ring_revisions, bytes - stats.ring_bytes)
+    };
+    let [three, two, none] = [3, 2, 0].map(&mut age_after);
+    assert_eq!([three.0, two.0, none.0], [3, 2, 0]);
+    assert!(two.1 > none.1 && (three.1 - none.1) * 2 == (two.1 - none.1) * 3);
+    assert_eq!(world.hub.stats().ring_bytes, 0);
+    assert_eq!(keys(&world.watch(&mut stream, &on("a", "", 2))).len(), 5);
+}
+
+#[test]
+fn aging_keeps_the_revisions_of_a_slow_stream_through_a_compaction() {
+    let mut world = World::new(WatchLimits::default());
+    let mut slow = stream_of(&mut world, &on("a", "", 0));
+    world.drain(&mut slow);
+    world.puts("b", 2);
+    world.puts("a", 3);
+    for _ in 0..3 {
+        world.hub.age().finish(0);
+    }
+    assert_eq!(world.hub.stats().ring_revisions, 3);
+    world.compact(6);
+    assert_eq!(story(&world.drain(&mut slow)), ["events 0 @6: +a +a +a"]);
+}
+
+#[test]
+fn aging_drops_the_index_of_keys_below_a_revision() {
+    let mut world = noisy(WatchLimits::default());
+    let scanned_after = |world: &mut World, index_from| {
+        world.hub.age().finish(index_from);
+        world.past.scanned_keys.set(0);
+        let mut stream = stream_of(world, &quiet(0));
+        assert_eq!(keys(&world.drain(&mut stream)), ["quiet/0/k"]);
+        (world.past.scanned_keys.get() + 500) / 1_000
+    };
+    let scans = [0, 0, 2_500, i64::MAX].map(|index_from| scanned_after(&mut world, index_from));
+    assert_eq!(scans, [6, 0, 2, 6]);
+    world.hub.age().finish(i64::MAX);
+    assert_eq!(world.hub.shared.keys.bytes(), 0);
+}
+
+#[test]
+fn limits_shrink_into_a_budget() {
+    for bytes_max in [0, 1 << 20, 30 << 20] {
+        let bytes = WatchLimits::default().within(bytes_max).cache_bytes();
+        assert!((bytes_max / 2..=bytes_max).contains(&bytes), "{bytes} of {bytes_max}");
+    }
+}

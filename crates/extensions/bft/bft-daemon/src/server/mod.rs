@@ -105,6 +105,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
     sockets.open(config, &handle).context("listen for peers")?;
     let _removal = watch_for_removal(&handle, &exit)?;
     disk::watch(&mut process, &handle)?;
+    process.age_caches(handle.clone());
     let mut member = OtherMember {
         process: &process,
         handle: &handle,

@@ -1,5 +1,6 @@
 //! Each feature runs through the assembly with no thread, socket or real clock.
 
+mod memory;
 mod retention_record;
 mod world;
 

@@ -1,0 +1,120 @@
+//! Divides a limit on a process's memory among its caches.
+//!
+//! The caches get half of what the process does not need anyway. The other half is for requests,
+//! connections, the allocator's overhead and the kernel's page cache. A share only lowers a cache's
+//! usual bound, and a flag that sets a size overrides it.
+
+use quorate_duties::Feature;
+use quorate_etcd_kv::watch::WatchLimits;
+
+use super::ServerConfig;
+
+/// The memory of a process with empty caches: its threads, its heaps and its code in use.
+const BASE_BYTES: usize = 32 << 20;
+/// The caches get this much under any limit.
+const BUDGET_BYTES_MIN: usize = 8 << 20;
+/// A full memtable may double while the one before it is written.
+const MEMTABLES_PER_ENGINE: usize = 3;
+
+/// The most bytes that each cache may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CacheBudget {
+    /// The block cache of one engine.
+    pub block_cache: usize,
+    /// One memtable of one engine.
+    pub memtable: usize,
+    /// The cache of newest versions, with their values.
+    pub key_cache: usize,
+    /// The caches that watches share.
+    pub watches: usize,
+    /// The applied entries of the Raft log that stay in memory.
+    pub raft_log: usize,
+    /// The flight recorder.
+    pub flight_recorder: usize,
+}
+
+impl CacheBudget {
+    /// No limit is known, so each cache has its usual bound.
+    pub const UNLIMITED: Self = Self {
+        block_cache: usize::MAX,
+        memtable: usize::MAX,
+        key_cache: usize::MAX,
+        watches: usize::MAX,
+        raft_log: usize::MAX,
+        flight_recorder: usize::MAX,
+    };
+
+    /// The shares of a process with this many `engines`. Parts with a small usual bound get a large
+    /// fraction up to that bound, and the two caches that grow with the data get the rest.
+    fn of(limit_bytes: usize, engines: usize) -> Self {
+        let budget = (limit_bytes.saturating_sub(BASE_BYTES) / 2).max(BUDGET_BYTES_MIN);
+        let watches = (budget / 4).min(WatchLimits::default().cache_bytes());
+        let raft_log = budget / 32;
+        let flight_recorder = (budget / 16).min(quorate_flight::RING_BYTES_DEFAULT);
+        let memtables = budget / 4;
+        let rest = budget - watches - raft_log - flight_recorder - memtables;
+        let cache = rest / (engines + 1);
+        let memtable = memtables / engines / MEMTABLES_PER_ENGINE;
+        Self { block_cache: cache, memtable, key_cache: cache, watches, raft_log, flight_recorder }
+    }
+}
+
+impl ServerConfig {
+    /// These settings, for a process that may use `limit_bytes` of memory.
+    #[must_use]
+    pub fn within_memory(mut self, limit_bytes: usize) -> Self {
+        let usual = Self::default();
+        let engines = 1 + usize::from(self.features().has(Feature::Regions));
+        let mut budget = CacheBudget::of(limit_bytes, engines);
+        if self.memtable_bytes != usual.memtable_bytes {
+            budget.memtable = budget.memtable.max(self.memtable_bytes);
+        }
+        if self.flight_recorder_bytes != usual.flight_recorder_bytes {
+            budget.flight_recorder = self.flight_recorder_bytes;
+        }
+        self.cache_budget = budget;
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn total(budget: CacheBudget, engines: usize) -> usize {
+        let engine = budget.block_cache + MEMTABLES_PER_ENGINE * budget.memtable;
+        let small = budget.watches + budget.raft_log + budget.flight_recorder;
+        engines * engine + budget.key_cache + small
+    }
+
+    #[test]
+    fn cache_budget_is_half_of_the_memory_above_the_base() {
+        for (limit, budget) in [(0, 8), (40, 8), (64, 16), (512, 240), (2080, 1024)] {
+            for engines in [1, 2] {
+                let total = total(CacheBudget::of(limit << 20, engines), engines);
+                assert_eq!(total.next_multiple_of(16), budget << 20, "{limit} MiB");
+            }
+        }
+    }
+
+    #[test]
+    fn cache_budget_of_a_large_machine_lowers_no_bound() {
+        let budget = CacheBudget::of(3 << 30, 1);
+        assert!(budget.block_cache >= 384 << 20 && budget.key_cache >= 320 << 20);
+        assert!(budget.memtable >= 32 << 20 && budget.raft_log >= 4 << 20);
+        assert_eq!(WatchLimits::default().within(budget.watches), WatchLimits::default());
+        assert_eq!(budget.flight_recorder, ServerConfig::default().flight_recorder_bytes);
+    }
+
+    #[test]
+    fn cache_budget_yields_to_flags() {
+        let sizes = |config: ServerConfig| {
+            let budget = config.within_memory(64 << 20).cache_budget;
+            [budget.memtable, budget.flight_recorder].map(|bytes| bytes >> 20)
+        };
+        let usual = ServerConfig::default();
+        assert_eq!(sizes(usual.clone()), [1, 1]);
+        let set = ServerConfig { memtable_bytes: 9 << 20, flight_recorder_bytes: 7 << 20, ..usual };
+        assert_eq!(sizes(set), [9, 7]);
+    }
+}

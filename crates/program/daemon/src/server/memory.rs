@@ -1,0 +1,112 @@
+//! The memory that this process may use: the least of its cgroups' limits and the machine's memory.
+//!
+//! It is read once, at the start. On systems other than Linux it is unknown, and nothing is fitted.
+//!
+//! Sources: cgroups(7), and `proc_pid_mountinfo(5)`.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use quorate_etcd_member::ServerConfig;
+
+/// `config` with caches that fit the memory of this process.
+pub(super) fn fit(config: &ServerConfig) -> ServerConfig {
+    let Some(limit_bytes) = limit_bytes(&|path| fs::read_to_string(path).ok()) else {
+        return config.clone();
+    };
+    tracing::info!(limit_bytes, "the caches are sized for this much memory");
+    config.clone().within_memory(limit_bytes)
+}
+
+/// Returns the text of a file, if it can be read.
+type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+fn limit_bytes(read: Read<'_>) -> Option<usize> {
+    let mounts = read("/proc/self/mountinfo".as_ref()).unwrap_or_default();
+    let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+    let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups)).flatten();
+    // A cgroup without a limit has `max` there, or in version 1 a huge number.
+    let limits = files.filter_map(|file| read(&file)?.trim().parse().ok());
+    limits.chain(machine_bytes(read)).min()
+}
+
+fn machine_bytes(read: Read<'_>) -> Option<usize> {
+    let figures = read("/proc/meminfo".as_ref())?;
+    let total = figures.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    total.split_whitespace().next()?.parse::<usize>().ok()?.checked_mul(1024)
+}
+
+/// The files with the limits of this process's cgroup and of its ancestors, if this line of
+/// `mountinfo` shows that cgroup.
+fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
+    let (place, kind) = mount.split_once(" - ")?;
+    let has = |list: &str, name: &str| list.split(',').any(|it| it == name);
+    // Version 2 lists no controller for a process.
+    let (controller, names): (_, &[&str]) = match *kind.split(' ').collect::<Vec<_>>() {
+        ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
+        ["cgroup", .., options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
+        _ => return None,
+    };
+    let group = groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        has(controllers, controller).then_some(Path::new(path))
+    })?;
+    let mut fields = place.split(' ').skip(3);
+    // A container has only its own part of the hierarchy mounted.
+    let group = group.strip_prefix(fields.next()?).ok()?;
+    let mount_point = Path::new(fields.next()?);
+    let dirs = group.ancestors().map(|group| mount_point.join(group));
+    Some(dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const UNIFIED: &str = "30 24 0:26 / /cg rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate";
+
+    /// The limit on a machine with 1,024,000 bytes.
+    fn limit(mounts: &str, groups: &str, files: &[(&str, &str)]) -> Option<usize> {
+        let proc = [
+            ("/proc/self/mountinfo", mounts),
+            ("/proc/self/cgroup", groups),
+            ("/proc/meminfo", "MemTotal:   1000 kB\nMemFree:   5 kB\n"),
+        ];
+        limit_bytes(&|path| {
+            let file = proc.iter().chain(files).find(|(name, _)| Path::new(name) == path)?;
+            Some(file.1.to_owned())
+        })
+    }
+
+    #[test]
+    fn memory_limit_is_the_least_of_a_cgroup_and_its_ancestors() {
+        let groups = "4:memory:/other\n0::/pod/etcd\n";
+        let own = ("/cg/pod/etcd/memory.max", "900\n");
+        assert_eq!(limit(UNIFIED, groups, &[own, ("/cg/other/memory.max", "1")]), Some(900));
+        assert_eq!(limit(UNIFIED, groups, &[own, ("/cg/pod/memory.max", "800\n")]), Some(800));
+        assert_eq!(limit(UNIFIED, groups, &[own, ("/cg/pod/etcd/memory.high", "7\n")]), Some(7));
+        assert_eq!(limit(UNIFIED, "0::/\n", &[("/cg/memory.max", "600\n")]), Some(600));
+    }
+
+    #[test]
+    fn memory_limit_of_version_1_is_found_in_a_container() {
+        let mounts = "1 0 0:1 /docker/a /cg/cpu ro - cgroup cgroup rw,cpu\n\
+                      2 0 0:2 /docker/a /cg/memory ro - cgroup cgroup rw,memory\n";
+        let groups = "5:cpu:/elsewhere\n4:memory:/docker/a\n";
+        let files = [
+            ("/cg/memory/memory.limit_in_bytes", "500\n"),
+            ("/cg/cpu/memory.limit_in_bytes", "1\n"),
+        ];
+        assert_eq!(limit(mounts, groups, &files), Some(500));
+        assert_eq!(limit(mounts, "4:memory:/docker/b\n", &files), Some(1_024_000));
+    }
+
+    #[test]
+    fn memory_limit_without_a_cgroup_is_the_machines() {
+        assert_eq!(limit(UNIFIED, "0::/\n", &[("/cg/memory.max", "max\n")]), Some(1_024_000));
+        assert_eq!(limit(UNIFIED, "0::/\n", &[("/cg/memory.max", "2000000")]), Some(1_024_000));
+        assert_eq!(limit_bytes(&|_| None), None);
+    }
+}
