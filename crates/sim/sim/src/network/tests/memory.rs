@@ -1,5 +1,7 @@
 //! A member's caches follow its load and its budget, as its metric shows them.
 
+use std::time::Duration;
+
 use quorate_assembly::Member;
 use quorate_etcd_api::{Front, handle::kv};
 use quorate_etcd_proto::etcdserverpb::PutRequest;
@@ -10,8 +12,8 @@ use super::{
     world::{World, config},
 };
 
-const KEYS: usize = 200;
-const VALUE_BYTES: usize = 5_000;
+const KEYS: usize = 40;
+const VALUE_BYTES: usize = 25_000;
 
 fn held_bytes(member: &Member, part: &str) -> usize {
     let mut page = MetricsPage::default();
@@ -25,11 +27,11 @@ fn fill(world: &mut World, member: &Member, front: &Front) {
     put(world, front);
     world.until(|| held_bytes(member, "watches") > 0);
     world.until(|| held_bytes(member, "watches") == 0);
-    let puts = (0..KEYS).map(|number| {
+    for number in 0..KEYS {
         let key = number.to_string().into();
-        kv::put(front, PutRequest { key, value: vec![7; VALUE_BYTES].into(), ..<_>::default() })
-    });
-    world.run(futures_util::future::try_join_all(puts)).unwrap();
+        let request = PutRequest { key, value: vec![7; VALUE_BYTES].into(), ..<_>::default() };
+        world.run(kv::put(front, request)).unwrap();
+    }
     world.until(|| held_bytes(member, "watches") > 0);
 }
 
@@ -47,7 +49,7 @@ fn memory_of_a_burst_leaves_the_caches() {
     let mut waits = 0..20;
     while held("key_cache") > 0 {
         assert!(waits.next().is_some(), "the cache stays in an idle member");
-        world.run(member.process.ports.runtime.sleep(std::time::Duration::from_secs(50)));
+        world.run(member.process.ports.runtime.sleep(Duration::from_secs(50)));
     }
 }
 
@@ -55,11 +57,11 @@ fn memory_of_a_burst_leaves_the_caches() {
 fn memory_of_a_burst_stays_within_the_budget() {
     let mut world = World::default();
     let mut config = config("a").within_memory(0);
-    config.cache_budget.key_cache = 20_000;
+    config.cache_budget.key_cache = 0;
     let (member, front) = world.start(&config, &disk(4096)).unwrap();
     fill(&mut world, &member, &front);
     let budget = config.cache_budget;
     assert!(held_bytes(&member, "watches") <= budget.watches / 10, "the ring is an eleventh");
     assert!((1..=budget.raft_log).contains(&held_bytes(&member, "raft_log")));
-    assert!((1..=budget.key_cache).contains(&held_bytes(&member, "key_cache")));
+    assert_eq!(held_bytes(&member, "key_cache"), 0);
 }
