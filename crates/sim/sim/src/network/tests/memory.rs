@@ -44,12 +44,21 @@ fn memory_of_a_burst_leaves_the_caches() {
     assert!(held("watches") > KEYS * VALUE_BYTES && held("raft_log") > KEYS * VALUE_BYTES);
     let keys_bytes = held("key_cache");
     assert!(keys_bytes > KEYS * 100);
-    world.until(|| held("watches") == 0 && held("raft_log") == 0 && held("memtables") < 1_000);
+    world.until(|| held("watches") == 0 && held("memtables") < 1_000);
+    let sleep = |world: &mut World, seconds| {
+        world.run(member.process.ports.runtime.sleep(Duration::from_secs(seconds)));
+    };
+    // A lone member has no heartbeats, so only writes give its Raft loop a round.
+    for _ in 0..4 {
+        put(&mut world, &front);
+        sleep(&mut world, 6);
+    }
+    assert!(held("raft_log") < VALUE_BYTES);
     assert_eq!(held("key_cache"), keys_bytes, "it is within its share of the data");
     let mut waits = 0..20;
     while held("key_cache") > 0 {
         assert!(waits.next().is_some(), "the cache stays in an idle member");
-        world.run(member.process.ports.runtime.sleep(Duration::from_secs(50)));
+        sleep(&mut world, 50);
     }
 }
 
