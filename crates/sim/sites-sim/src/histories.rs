@@ -115,6 +115,7 @@ impl Case for Plan {
     }
 }
 
+#[expect(clippy::large_enum_variant, reason = "half of all packets are requests")]
 enum Packet {
     Request(SyncRequest),
     Reply(Absorption),

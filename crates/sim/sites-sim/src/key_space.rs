@@ -11,8 +11,9 @@ use quorate_etcd_proto::{
     inspect::Quota,
 };
 use quorate_sites::{
-    Absorption, Forwarded, KeyWrite, LINK_BATCH_BYTES, RULES, ReadSites, SiteChange, SiteCommand,
-    SiteEnrolment, SiteOutcome, SiteRefusal, TRACKED_DELETIONS_MAX, fits_quotas, parent, site,
+    Absorption, Forwarded, KeyWrite, LINK_BATCH_BYTES, PrefixOrder, RULES, ReadSites, SiteChange,
+    SiteCommand, SiteEnrolment, SiteOutcome, SiteRefusal, TRACKED_DELETIONS_MAX, fits_quotas,
+    parent, site,
 };
 
 use crate::cluster::{about, grant, revoke};
@@ -241,6 +242,28 @@ fn quota_judges_forwarded_writes_in_the_log_from_level_8_on() {
             assert_eq!(forward(vec![two, KeyWrite::delete(one.key)]), (true, true));
         }
     }
+}
+
+#[test]
+fn key_stays_on_its_lease_through_a_restore_of_the_parent() {
+    let (mut parent, mut site) = pair();
+    let mut restored = Member::new();
+    for member in [&mut parent, &mut site, &mut restored] {
+        member.run(&Command::RaiseLevel(FEATURE_LEVEL_STANDING_GRANTS)).unwrap();
+    }
+    site.run(&LEASE).unwrap();
+    site.run(&put("p/lock", 1)).unwrap();
+    site.sync(&mut parent);
+    let enrolment = SiteEnrolment { name: "a".into(), nonce: 8, ..Default::default() };
+    restored.order(SiteChange::Add(enrolment));
+    restored.order(grant("p/", "a", 0));
+    (0..10).for_each(|_| site.sync(&mut restored));
+    restored.order(SiteChange::Recover(PrefixOrder { is_forced: true, ..about("", "a") }));
+    (0..10).for_each(|_| site.sync(&mut restored));
+    assert_eq!(restored.keys().len(), 4);
+    site.run(&LEASE_END).unwrap();
+    site.sync(&mut restored);
+    assert_eq!([restored.keys(), site.keys()], [["p/1", "p/2", "p/3"]; 2]);
 }
 
 #[test]

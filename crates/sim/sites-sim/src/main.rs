@@ -16,6 +16,8 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program that reports")]
 
 mod cluster;
+#[cfg(test)]
+mod deletions;
 mod deliveries;
 mod explorer;
 #[cfg(test)]

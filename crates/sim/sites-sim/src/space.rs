@@ -7,7 +7,7 @@ use quorate_sites::{
 };
 
 use crate::{
-    cluster::{Cluster, about},
+    cluster::{Cluster, about, grant, revoke},
     mishaps::sync_repeatedly,
     tests::{enrolment, pair},
 };
@@ -15,6 +15,11 @@ use crate::{
 /// A write that counts 100 bytes.
 fn write(number: u8, value: u8) -> KeyWrite {
     KeyWrite::put(format!("c/{number:02}"), vec![value; 64])
+}
+
+/// The same under `d/`.
+fn other_write(number: u8) -> KeyWrite {
+    KeyWrite::put(format!("d/{number:02}"), vec![1; 64])
 }
 
 #[test]
@@ -226,4 +231,39 @@ fn changes_of_one_reply_add_up_unless_their_keys_are_not_loaded() {
         cache.room.admit(&cache.site, &request, &mut reply, quota, 0);
         assert_eq!(reply.offers[0].batches.len(), taken);
     }
+}
+
+#[test]
+fn load_of_a_grant_stops_short_of_the_quota_until_it_is_revoked() {
+    let mut cache = Cache::new();
+    (0..20).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
+    cache.parent.apply(1, grant("d/", "a", 0));
+    cache.run();
+    assert_eq!(cache.site.count("d/"), 15);
+    assert!(cache.room.failure().unwrap().text.contains("the granted prefix \"d/\""));
+    cache.parent.apply(1, revoke("d/", false));
+    cache.run();
+    assert_eq!((cache.quota().used_bytes, cache.room.failure()), (0, None));
+    assert_eq!(cache.parent.count("d/"), 20);
+}
+
+#[test]
+fn full_site_loads_a_grant_whose_keys_it_has() {
+    let mut cache = Cache::new();
+    cache.site.change(KeyWrite::put("p/k", "1"), 1).unwrap();
+    cache.is_full = true;
+    cache.parent.apply(1, grant("p/", "a", 0));
+    cache.run();
+    let held = site::link(&cache.site).unwrap().holdings.remove(1);
+    assert_eq!((held.term_ms, held.load_from), (0, None));
+}
+
+#[test]
+fn oversized_share_leaves_room_for_a_cache_in_use() {
+    let mut cache = Cache::new();
+    (0..20).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
+    cache.parent.apply(1, SiteChange::Share(about("d/", "a")));
+    cache.run();
+    (0..2).for_each(|number| cache.change(write(number, 1)));
+    assert_eq!((cache.site.count("d/"), cache.site.count("c/")), (10, 2));
 }

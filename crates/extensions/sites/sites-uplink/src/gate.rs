@@ -10,8 +10,8 @@ use quorate_etcd_api::{
 use quorate_etcd_kv::{Command, RequestError, auth::Caller};
 use quorate_sites::{
     AdminReply, AdminRequest, Consistency, Forwarded, KeyLocation, LinkState, ReadGate, ReadStep,
-    Receipt, SessionToken, SiteChange, SiteRefusal, SiteSpan, SiteView, locate, parent, shown,
-    site,
+    Receipt, SessionToken, SiteChange, SiteRefusal, SiteSpan, SiteView, health::LinkFault, locate,
+    parent, shown, site,
 };
 
 use crate::{
@@ -214,12 +214,16 @@ impl SiteDriver {
             return error;
         };
         let holdings = self.look(site::link).ok().flatten().unwrap_or_default().holdings;
+        let fault = self.observed.lock().failure.as_ref().map(|failure| failure.fault);
         let cause = match holdings
             .iter()
             .find(|it| spans.iter().any(|span| span.overlaps(&it.prefix)))
         {
             Some(held) if held.is_contested => "the parent has written it since its grant lapsed",
             Some(held) if !held.withheld_for.is_empty() => "its newest values may be set aside",
+            Some(held) if held.load_from.is_some() && fault == Some(LinkFault::CacheFull) => {
+                "it is being loaded, and the site is short of room"
+            }
             _ => return error,
         };
         unavailable(format!("{refusal}, since {cause}: see `quorate ctl doctor`"))

@@ -23,7 +23,7 @@ quorate_duties::finding_codes! {
 
     SITE_REFUSED = "site-refused",
         "The parent does not follow a site: it was never added, or one of the two was restored, wiped or started on an old copy. The site keeps its keys and serves none.",
-        "At the parent, run `quorate ctl site remove NAME --force` if it lists the site, then `site add NAME`, `site grant PREFIX NAME` and `site share PREFIX NAME` with the flags that they had before. Keys that differ arrive as stranded writes.";
+        "At the parent, run `quorate ctl site remove NAME --force` if it lists the site, then `site add NAME`, `site grant PREFIX NAME` and `site share PREFIX NAME` with the flags that they had before. Keys that differ arrive as stranded writes. A site that was itself restored from a backup must first be started on empty directories.";
 
     SITE_KEEPS_KEYS = "site-keeps-keys",
         "A site has keys from before its parent stopped following it. They may be the only copy.",
@@ -53,9 +53,10 @@ quorate_duties::finding_codes! {
 
     SITE_CACHE_FULL = "site-cache-full",
         "A site has no room for a shared prefix, so its cache is out of date. A quarter of the \
-         site's quota is kept for its own prefixes.",
+         site's quota is kept for its own prefixes. Or a granted prefix is too large to load.",
         "Raise the site's quota with `quorate ctl settings set quota-backend-bytes SIZE` there. \
-         Or delete keys of the prefix at the parent, or run `site unshare PREFIX NAME`.";
+         Or delete keys of the prefix at the parent, or run `site unshare PREFIX NAME` or \
+         `site revoke PREFIX`.";
 
     SITE_BACKLOG_FULL = "site-backlog-full",
         "A site's backlog is near its bound, or at it. At the bound the site refuses puts.",

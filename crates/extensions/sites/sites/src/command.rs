@@ -22,6 +22,7 @@ pub struct SiteCommand {
 
 /// A command's change. All but `Join` and `Absorb` are applied at a parent.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
 pub enum SiteChange {
     /// Adds a site, or changes its settings.
     #[prost(message, tag = "2")]

@@ -7,6 +7,8 @@ use crate::{
     shown, term,
 };
 
+pub use crate::outages::warn_of_unheard_sites;
+
 /// A link that is silent for so long is cut.
 pub const CUT_OFF_MS: u64 = 10_000;
 /// A finding about many sites or prefixes names this many of them.
@@ -25,7 +27,7 @@ pub enum LinkFault {
     HeldBack,
     /// A load would overwrite keys that the site cannot set aside.
     Withheld,
-    /// The site has no room for the changes of a cache.
+    /// The site has no room for the changes of a cache, or for the load of a grant.
     CacheFull,
 }
 
@@ -94,7 +96,7 @@ pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: 
             LinkFault::Refused => Some(refused(text)),
             LinkFault::HeldBack => finding(&codes::SITE_HELD_BACK, "The backlog waits"),
             LinkFault::Withheld => finding(&codes::SITE_KEEPS_KEYS, "A prefix is not served"),
-            LinkFault::CacheFull => finding(&codes::SITE_CACHE_FULL, "A cache is out of date"),
+            LinkFault::CacheFull => finding(&codes::SITE_CACHE_FULL, "A copy is out of date"),
         }
     };
     let of_link = failure

@@ -4,6 +4,9 @@
 //! only copy of the keys that it owned or cached. The site keeps those keys and notes their spans.
 //! Nothing clears a kept span. A load replaces it page by page, and each key that differs goes into
 //! the backlog first, for the parent to strand. Kept spans are disjoint.
+//!
+//! A deletion leaves only a missing key. So the site also notes where it had all keys, and a load
+//! carries that note until it ends.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +29,47 @@ pub(crate) fn with_keys(view: &dyn SiteView) -> Vec<KeptSpan> {
     all(view).into_iter().filter(|kept| has_keys(view, &kept.span)).collect()
 }
 
+/// The kept spans that the site owned. One without keys may stand for deletions.
+pub(crate) fn owned(view: &dyn SiteView) -> Vec<SiteSpan> {
+    all(view).into_iter().filter(|kept| kept.is_complete).map(|kept| kept.span).collect()
+}
+
+impl KeptSpan {
+    fn shows_deletions(&self) -> bool {
+        self.is_complete || self.is_whole_copy
+    }
+}
+
+impl PrefixHolding {
+    /// Whether this load gives a key back to the site that owned it before a restore. The key then
+    /// stays on its lease.
+    pub(crate) fn regains(&self, key: &[u8]) -> bool {
+        self.is_owned && self.whole_spans.iter().any(|it| it.is_complete && it.span.contains(key))
+    }
+
+    /// The [`Self::whole_spans`] of a load that replaces this holding.
+    pub(crate) fn into_whole_spans(self) -> Vec<KeptSpan> {
+        if self.load_from.is_some() {
+            return self.whole_spans;
+        }
+        let span = SiteSpan::prefix(&self.prefix);
+        vec![KeptSpan { span, is_whole_copy: true, ..KeptSpan::default() }]
+    }
+
+    /// Notes a span that the load has compared. The pages of one kept span make one entry.
+    fn note_whole(&mut self, compared: KeptSpan) {
+        match self.whole_spans.last_mut() {
+            Some(last)
+                if last.span.end.as_ref() == Some(&compared.span.start)
+                    && last.is_complete == compared.is_complete =>
+            {
+                last.span.end = compared.span.end;
+            }
+            _ => self.whole_spans.push(compared),
+        }
+    }
+}
+
 pub(crate) fn has_keys(view: &dyn SiteView, span: &SiteSpan) -> bool {
     !view.pairs(span, 0).0.is_empty()
 }
@@ -36,7 +80,7 @@ pub(crate) fn meets(view: &dyn SiteView, span: &SiteSpan) -> bool {
 }
 
 fn keep(space: &mut dyn SiteSpace, kept: &KeptSpan) {
-    if kept.is_complete || has_keys(space, &kept.span) {
+    if kept.shows_deletions() || has_keys(space, &kept.span) {
         save(space, &row_key(KEPT, &[&kept.span.start]), kept);
     } else {
         forget(space, kept);
@@ -82,8 +126,7 @@ pub(crate) fn keep_or_delete(
             if is_followed || (is_parent_ahead && !held.is_owned) {
                 space.clear(&span);
             } else if !is_parent_ahead {
-                let is_complete = held.is_owned && held.load_from.is_none();
-                keep(space, &KeptSpan { span, nonce, is_complete });
+                keep_held(space, held, span, nonce);
             }
         }
     }
@@ -107,11 +150,29 @@ pub(crate) fn keep_or_delete(
     }
 }
 
+/// Keeps a part of a holding, with what the site knows about its missing keys.
+fn keep_held(space: &mut dyn SiteSpace, held: &PrefixHolding, span: SiteSpan, nonce: u64) {
+    if held.load_from.is_none() {
+        let is_whole_copy = !held.is_owned && space.has_standing_grants();
+        return keep(space, &KeptSpan { span, nonce, is_complete: held.is_owned, is_whole_copy });
+    }
+    for whole in &held.whole_spans {
+        if let Some(span) = whole.span.shared_with(&span) {
+            rare!("parent is restored during a load");
+            keep(space, &KeptSpan { span, nonce, ..*whole });
+        }
+    }
+    for span in span.without(held.whole_spans.iter().map(|whole| &whole.span)) {
+        keep(space, &KeptSpan { span, nonce, ..KeptSpan::default() });
+    }
+}
+
 /// Gives the writes that would turn `page` into the kept keys of `span`, which are then no longer
 /// kept. If the site has more keys there than fit a message, `span` is shortened, and its new end
 /// is given too.
 pub(crate) fn set_aside(
     space: &mut dyn SiteSpace,
+    held: &mut PrefixHolding,
     span: &mut SiteSpan,
     page: &LoadPage,
 ) -> (Vec<KeyWrite>, Option<Bytes>) {
@@ -129,10 +190,22 @@ pub(crate) fn set_aside(
             writes.push(pair.clone());
         }
     }
-    let deleted = theirs.into_keys().filter(|key| keeper(key).is_some_and(|it| it.is_complete));
-    writes.extend(deleted.cloned().map(KeyWrite::delete));
+    // Where the site is not the owner again, the owner may have created the key since.
+    let trusts_gaps = held.is_owned || !space.has_standing_grants();
+    let is_deleted = |key: &&Bytes| {
+        keeper(key).is_some_and(|it| {
+            (it.is_complete && trusts_gaps)
+                || (it.shows_deletions() && space.may_have_changed(key, 0))
+        })
+    };
+    writes.extend(theirs.into_keys().filter(is_deleted).cloned().map(KeyWrite::delete));
+    let notes_whole = space.has_standing_grants() && !SiteBug::ForgetsDeletions.is_in(space);
     for kept in known {
         forget(space, &kept);
+        let compared = kept.span.shared_with(span);
+        if let Some(span) = compared.filter(|_| notes_whole && kept.shows_deletions()) {
+            held.note_whole(KeptSpan { span, nonce: 0, ..kept });
+        }
         for rest in kept.span.without([&*span]) {
             keep(space, &KeptSpan { span: rest, ..kept });
         }

@@ -66,7 +66,7 @@ pub struct SyncRequest {
     /// The site's findings, with a renewal. Only a parent at feature level 8 proposes them.
     #[prost(message, optional, tag = "20")]
     pub report: Option<crate::report::SiteReport>,
-    /// The feeds of caches that have no room at the site. The reply need not carry their keys.
+    /// The feeds and grants that have no room at the site. The reply need not carry their keys.
     #[prost(uint64, repeated, tag = "30")]
     pub paused_feeds: Vec<u64>,
     /// The [kept](KeptSpan) keys that the site owned.
@@ -399,6 +399,7 @@ pub struct LinkRequest {
 
 /// The calls that a site may make.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
 pub enum LinkCall {
     /// The exchange that its leader repeats.
     #[prost(message, tag = "2")]

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_duties::{HealthFinding, HealthReport, Severity};
 
-use crate::{LinkState, PrefixGrant, codes, health::some_of, shown};
+use crate::{LinkState, PrefixGrant, SiteRecord, codes, health::some_of, shown};
 
 /// A prefix of a site, and the fact that keeps it closed.
 struct Outage<'a> {
@@ -57,6 +57,18 @@ pub(crate) fn examine_parent(grants: &[PrefixGrant], report: &mut HealthReport) 
     report.check("lapsed grants", waiting);
 }
 
+/// The warning for a grant to `owner` while other sites have not called since they were added. A
+/// restored parent learns only from a site's first call which prefixes that site owned.
+pub fn warn_of_unheard_sites(sites: &[SiteRecord], owner: &str) -> Option<String> {
+    let unheard = sites.iter().filter(|site| site.incarnation == 0 && site.name != owner);
+    let names = some_of(unheard.map(|site| site.name.clone()))?;
+    Some(format!(
+        "some sites have not connected yet ({names}). If this parent was restored and one of them \
+         owned the prefix, site {owner} lacks its newest values: revoke the prefix until that site \
+         has connected"
+    ))
+}
+
 fn examine(outages: &[Outage<'_>], severity: Severity, report: &mut HealthReport) {
     let lapsed: Vec<_> = outages.iter().filter(|it| it.is_lapsed).collect();
     let lapsed = lapsed.first().zip(names(&lapsed)).map(|(first, names)| {
@@ -92,7 +104,8 @@ impl Outage<'_> {
             command("revoke", &[self.prefix])
         };
         format!(
-            "At the parent, run {grant} to give the prefix back to the site, or {keep} to keep it."
+            "At the parent, run {grant} to give the prefix back to the site, or {keep} to keep it. \
+             Before a grant, delete the prefix's keys that have leases, or let them expire."
         )
     }
 
@@ -130,6 +143,17 @@ fn command(verb: &str, arguments: &[&[u8]]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn grant_warns_only_of_other_sites_that_have_never_connected() {
+        let sites = [("a", 0), ("b", 7)].map(|(name, incarnation)| SiteRecord {
+            name: name.to_owned(),
+            incarnation,
+            ..SiteRecord::default()
+        });
+        assert!(warn_of_unheard_sites(&sites, "b").is_some_and(|it| it.contains("yet (a).")));
+        assert_eq!(warn_of_unheard_sites(&sites, "a"), None);
+    }
 
     #[test]
     fn printed_command_keeps_a_prefix_as_text() {

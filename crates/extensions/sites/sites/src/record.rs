@@ -168,6 +168,10 @@ pub struct KeptSpan {
     /// The site owned them and had them all, so a key that it lacks was deleted.
     #[prost(bool, tag = "3")]
     pub is_complete: bool,
+    /// The site had a whole copy of them, which may have lagged. A key that it lacks was deleted if
+    /// the site ever had it. Never set below feature level 8.
+    #[prost(bool, tag = "4")]
+    pub is_whole_copy: bool,
 }
 
 /// At a parent: keys that a site owned under an earlier enrolment, and still keeps.
@@ -409,6 +413,10 @@ pub struct PrefixHolding {
     /// A page of this load was not stored, since newer values were set aside. The load runs again.
     #[prost(bool, tag = "15")]
     pub has_skipped_pages: bool,
+    /// During a load: the parts in which a missing key still means a deletion. They are kept again
+    /// if the parent is restored before the load ends. Empty below feature level 8.
+    #[prost(message, repeated, tag = "16")]
+    pub whole_spans: Vec<KeptSpan>,
 }
 
 impl PrefixGrant {

@@ -1,6 +1,6 @@
 //! The site: its backlog, its half of the exchange, and its copies of the parent's keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_probe::rare;
@@ -52,11 +52,7 @@ pub fn request(
         may_exceed_quota: false,
         paused_feeds: Vec::new(),
         report: None,
-        kept: kept::with_keys(view)
-            .into_iter()
-            .filter(|it| it.is_complete)
-            .map(|it| it.span)
-            .collect(),
+        kept: kept::owned(view),
     })
 }
 
@@ -100,16 +96,25 @@ pub(crate) fn join(space: &mut dyn SiteSpace, enrolment: &SiteEnrolment) -> Resu
 
 /// Adds a revision's changes of owned keys to the backlog.
 pub(crate) fn append(space: &mut dyn SiteSpace, mut link: LinkState, writes: Vec<KeyWrite>) {
+    let mut reloaded = BTreeSet::new();
     let with_epoch = |write: KeyWrite| {
+        let owns = |held: &&PrefixHolding| held.is_owned && write.key.starts_with(&held.prefix);
+        let held = link.holdings.iter().find(owns)?;
+        if held.load_from.is_none() || !space.has_standing_grants() {
+            return Some(KeyWrite { epoch: held.id, ..write });
+        }
         // During a load, only a lease of an earlier grant changes a key, which the load replaces.
-        let owns = |held: &&PrefixHolding| {
-            let is_loading = held.load_from.is_some() && space.has_standing_grants();
-            held.is_owned && write.key.starts_with(&held.prefix) && !is_loading
-        };
-        Some(KeyWrite { epoch: link.holdings.iter().find(owns)?.id, ..write })
+        // After a restore that would bring the key back for ever, so its deletion is set aside.
+        held.regains(&write.key).then(|| {
+            reloaded.insert(held.id);
+            KeyWrite { epoch: 0, ..write }
+        })
     };
     let writes = writes.into_iter().filter_map(with_epoch).collect();
     enqueue(space, &mut link, writes);
+    for held in link.holdings.iter_mut().filter(|held| reloaded.contains(&held.id)) {
+        (held.awaited_seq, held.has_skipped_pages) = (Some(link.last.seq), true);
+    }
     save(space, &[LINK], &link);
 }
 
@@ -185,7 +190,9 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
             // A cache that merely lags has put nothing into the stream since its last load.
             let lags = !offer.is_owned && held.id == offer.id;
             let awaited_seq = if lags { held.awaited_seq.unwrap_or(0) } else { link.last.seq };
+            let was_held = has_standing_grants && held.prefix == offer.prefix;
             held = PrefixHolding {
+                whole_spans: if was_held { held.into_whole_spans() } else { Vec::new() },
                 prefix: offer.prefix.clone(),
                 id: offer.id,
                 is_owned: offer.is_owned,
@@ -309,7 +316,7 @@ fn advance_load(
             return;
         }
         // The parent strands these writes, since they have no epoch.
-        let (replaced, cut) = kept::set_aside(space, &mut span, page);
+        let (replaced, cut) = kept::set_aside(space, held, &mut span, page);
         rare!("kept keys exceed a message", cut.is_some());
         next = cut.or(next);
         if !replaced.is_empty() {
@@ -322,19 +329,23 @@ fn advance_load(
     if is_undelivered(held, link) || (is_withheld && space.has_standing_grants()) {
         held.has_skipped_pages = true;
     } else {
-        take_page(space, span, page, &held.prefix);
+        take_page(space, span, page, held);
     }
     if next.is_none() && std::mem::take(&mut held.has_skipped_pages) {
         rare!("load runs again after a comparison");
         next = Some(held.prefix.clone());
     }
+    if next.is_none() {
+        held.whole_spans.clear();
+    }
     held.load_from = next;
 }
 
 /// Replaces the keys of `span` with those of the page. Watchers are notified only of differences.
-fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, prefix: &[u8]) {
+fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, held: &PrefixHolding) {
     // Writing a key again takes it off the lease that it had under an earlier grant.
-    let rewrites = space.has_leased_keys(prefix);
+    let has_leases = space.has_leased_keys(&held.prefix);
+    let rewrites = |key: &[u8]| has_leases && !held.regains(key);
     let wanted = page.pairs.iter().filter(|pair| span.ends_after(&pair.key));
     let mut missing: BTreeMap<_, _> = wanted.map(|pair| (&pair.key, pair)).collect();
     let mut writes = Vec::new();
@@ -344,7 +355,7 @@ fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, pre
         for pair in &pairs {
             match missing.get(&pair.key) {
                 None => writes.push(KeyWrite::delete(pair.key.clone())),
-                Some(wanted) if wanted.value == pair.value && !rewrites => {
+                Some(wanted) if wanted.value == pair.value && !rewrites(&pair.key) => {
                     missing.remove(&pair.key);
                 }
                 Some(_) => {}

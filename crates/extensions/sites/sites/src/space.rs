@@ -140,6 +140,8 @@ pub enum SiteBug {
     ForwardsPastQuota,
     /// A site takes all changes of its caches.
     CacheFillsSite,
+    /// A load forgets where the site had all keys.
+    ForgetsDeletions,
 }
 
 impl SiteBug {

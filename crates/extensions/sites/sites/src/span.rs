@@ -54,6 +54,13 @@ impl SiteSpan {
         self.ends_after(&other.start) && other.ends_after(&self.start)
     }
 
+    /// The keys that lie in both, if there are any.
+    pub(crate) fn shared_with(&self, other: &Self) -> Option<Self> {
+        let start = (&self.start).max(&other.start).clone();
+        let end = self.end.iter().chain(&other.end).min().cloned();
+        Some(Self { start, end }).filter(|shared| shared.ends_after(&shared.start))
+    }
+
     /// Its parts outside all `holes`, in order.
     pub(crate) fn without<'a>(&self, holes: impl IntoIterator<Item = &'a Self>) -> Vec<Self> {
         let cut = |part: Self, hole: &Self| {

@@ -4,6 +4,7 @@
 //! | When | Check |
 //! |---|---|
 //! | after each step | no acknowledged put is lost, except to a restore or an order |
+//! | after each step | no site serves a key that it has deleted, unless an operator chose that |
 //! | after each step | no site serves a key for which it has set a newer value aside |
 //! | at an exchange | the parent applies no put twice, and none over a newer write |
 //! | at an exchange | no cache takes its site beyond its quota |
@@ -22,12 +23,13 @@ use self::world::World;
 
 const STEPS: u64 = 400;
 /// The injected bugs that this simulation detects.
-pub(crate) const BUGS: [SiteBug; 5] = [
+pub(crate) const BUGS: [SiteBug; 6] = [
     SiteBug::ForgetsLapsedGrant,
     SiteBug::ResumesOverParent,
     SiteBug::OpensOverStranded,
     SiteBug::ForwardsPastQuota,
     SiteBug::CacheFillsSite,
+    SiteBug::ForgetsDeletions,
 ];
 
 /// The seed and the length of one run.
@@ -78,7 +80,11 @@ pub(crate) fn run(plan: Plan) -> Result<usize, Failure> {
         world.step()?;
         world.check_values()?;
     }
-    let remedies = world.heal()?;
+    let mut remedies = world.heal()?;
+    if world.random.one_in(3) {
+        world.restore_repeatedly()?;
+        remedies += world.heal()?;
+    }
     world.check_values()?;
     Ok(remedies)
 }

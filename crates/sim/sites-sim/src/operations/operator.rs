@@ -150,7 +150,7 @@ impl World {
     }
 
     /// Removes a site, adds it, and repeats the standing orders.
-    fn enrol_again(&mut self, at: usize) {
+    pub(super) fn enrol_again(&mut self, at: usize) {
         self.order(SiteChange::Remove(PrefixOrder { is_forced: true, ..about("", NAMES[at]) }));
         self.add(at, 0);
         let is_listed = NAMES.map(|name| parent::site(&self.parent.cluster, name).is_some());
@@ -178,6 +178,9 @@ impl World {
         let stranded = before.stranded(NAMES[at]);
         for write in stranded.iter().filter(|it| it.key.starts_with(prefix.as_bytes())) {
             self.owed.remove(&number_of(&write.value));
+            if self.parent.cluster.get(&write.key).is_some() {
+                self.owed_deletions.remove(&write.key);
+            }
         }
         for key in KEYS.map(Bytes::from) {
             let [old, new] = [&before, &self.parent.cluster]

@@ -30,6 +30,8 @@ pub(super) const KEYS: [&str; 12] = [
 ];
 const TENANT: (&str, usize) = ("c/t/", 2);
 const STEP_MS: u64 = 250;
+/// The most exchanges in each phase of [`World::restore_repeatedly`].
+const DRILL_STEPS: usize = 60;
 /// The most that a load of a site's own prefixes adds to its size.
 const OWN_BYTES: u64 = 300;
 
@@ -73,6 +75,8 @@ pub(super) struct World {
     writes: u64,
     /// The numbers of the puts that must still exist.
     pub(super) owed: BTreeSet<u64>,
+    /// The keys whose last write is a deletion that must hold, with its site and its number.
+    pub(super) owed_deletions: BTreeMap<Bytes, (usize, u64)>,
     /// The site that acknowledged each put under a grant.
     pub(super) owners: BTreeMap<u64, usize>,
     /// The largest size that the shared prefix has had.
@@ -122,6 +126,7 @@ impl World {
             sites,
             writes: 0,
             owed: BTreeSet::new(),
+            owed_deletions: BTreeMap::new(),
             owners: BTreeMap::new(),
             shared_bytes_max: 0,
         };
@@ -215,6 +220,27 @@ impl World {
         self.write_off_lost_values();
     }
 
+    /// Takes a backup, lets the sites write, and restores the parent up to three times before the
+    /// operator decides on any stranded write. Random acts hardly ever line up like this.
+    pub(super) fn restore_repeatedly(&mut self) -> Result<(), Failure> {
+        self.is_gentle = false;
+        self.old_copy = self.parent.clone();
+        for at in (0..NAMES.len()).cycle().take(DRILL_STEPS) {
+            self.sites[at].cut_until_ms = 0;
+            self.write_at_site(at)?;
+            self.exchange(at, false)?;
+        }
+        for _ in 0..=self.random.below(3) {
+            self.restore_parent();
+            (0..NAMES.len()).for_each(|at| self.enrol_again(at));
+            for at in (0..NAMES.len()).cycle().take(self.random.index(DRILL_STEPS)) {
+                self.exchange(at, true)?;
+                self.check_values()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Starts a site on an old copy of its directory, or on an empty one.
     fn restore_site(&mut self, at: usize) {
         let site = &mut self.sites[at];
@@ -235,6 +261,20 @@ impl World {
     fn write_off_lost_values(&mut self) {
         let existing = self.existing(|site| !site.was_rolled_back);
         self.owed.retain(|number| existing.contains(number));
+        // A forwarded deletion is acknowledged only once the cache shows it.
+        self.owed_deletions.retain(|key, (at, _)| {
+            let site = &self.sites[*at];
+            !site.was_rolled_back && site.cluster.get(key).is_none()
+        });
+    }
+
+    /// Notes the write that a site has just acknowledged. Only level 8 promises its deletions.
+    fn owe_deletion(&mut self, at: usize, write: &KeyWrite, had_key: bool) {
+        let site = &self.sites[at];
+        let is_promised = self.is_current && !site.cluster.is_below_level_8;
+        if write.is_delete && had_key && is_promised && !site.was_rolled_back {
+            self.owed_deletions.insert(write.key.clone(), (at, self.writes));
+        }
     }
 
     fn draw_write(&mut self) -> KeyWrite {
@@ -249,6 +289,7 @@ impl World {
 
     fn acknowledge(&mut self, write: &KeyWrite, is_at_parent: bool) {
         self.writes += 1;
+        self.owed_deletions.remove(&write.key);
         self.owed.extend((!write.is_delete).then_some(self.writes));
         if is_at_parent {
             self.parent.numbers.insert(write.key.clone(), self.writes);
@@ -283,6 +324,7 @@ impl World {
                 // The site's own history is its operator's to compact.
                 site.cluster.history_bytes = history_bytes;
                 self.acknowledge(&write, false);
+                self.owe_deletion(at, &write, replaced.is_some());
                 self.owners.insert(self.writes, at);
                 let replaced = number_of(&replaced.unwrap_or_default());
                 if !self.is_gentle && !self.existing(|_| true).contains(&replaced) {
@@ -294,6 +336,7 @@ impl World {
         if self.now_ms < site.cut_until_ms {
             return Ok(());
         }
+        let had_key = site.cluster.get(&write.key).is_some();
         let keys_max = self.parent.cluster.count(TENANT.0).max(TENANT.1);
         let forwarded = Forwarded {
             site: NAMES[at].to_owned(),
@@ -305,6 +348,7 @@ impl World {
         };
         if self.order(SiteChange::Forward(forwarded)) {
             self.acknowledge(&write, true);
+            self.owe_deletion(at, &write, had_key);
         }
         let keys = self.parent.cluster.count(TENANT.0);
         let is_within = keys <= keys_max || self.parent.cluster.is_below_level_8;
@@ -344,6 +388,13 @@ impl World {
         } else {
             site.caches.failure()
         };
+        // A site answers for no prefix that its parent has taken away.
+        let link = site::link(&site.cluster).unwrap_or_default();
+        for held in link.holdings.iter().filter(|_| reply.is_bound) {
+            if reply.offers.iter().all(|offer| offer.prefix != held.prefix) {
+                self.owed_deletions.retain(|key, it| it.0 != at || !key.starts_with(&held.prefix));
+            }
+        }
         site.cluster.apply(now_ms, SiteChange::Absorb(Absorption::of(&request, reply)));
         let after = site.quota();
         if site.caches.is_compaction_due(after) {
@@ -382,6 +433,13 @@ impl World {
         let existing = self.existing(|_| true);
         let lost = self.owed.difference(&existing).next();
         require(lost.is_none(), "a put is lost", lost)?;
+        for (key, (at, number)) in &self.owed_deletions {
+            let site = &self.sites[*at].cluster;
+            let serves = locate(site, &[SiteSpan::key(key)], Some(self.now_ms)).is_ok();
+            // A cache may lag behind a deletion that its parent has.
+            let is_back = site.get(key).is_some() && self.parent.cluster.get(key).is_some();
+            require(!(serves && is_back), "a deletion is lost", (key, at, number))?;
+        }
         for (name, site) in NAMES.into_iter().zip(&self.sites) {
             if !self.is_current || site.was_rolled_back {
                 continue;

@@ -67,10 +67,13 @@ fn health_text(health: &SiteHealth) -> String {
             codes.push(code);
         }
     }
-    match health.condition() {
-        SiteCondition::Unknown => "health unknown".to_owned(),
-        condition if codes.is_empty() => condition.name().to_owned(),
-        condition => format!("{} ({})", condition.name(), codes.join("; ")),
+    let condition = health.condition();
+    if condition == SiteCondition::Unknown {
+        "health unknown".to_owned()
+    } else if codes.is_empty() {
+        condition.name().to_owned()
+    } else {
+        format!("{} ({})", condition.name(), codes.join("; "))
     }
 }
 

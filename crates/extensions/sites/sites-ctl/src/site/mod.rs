@@ -15,7 +15,7 @@ use quorate_ctl::{
 };
 use quorate_sites::{
     ADMIN_PATH, AdminReply, AdminRequest, GrantOrder, PrefixGrant, PrefixOrder, SiteChange,
-    SiteEnrolment, WriteListing, shown,
+    SiteEnrolment, WriteListing, health, shown,
 };
 use quorate_sorted::SharedSort;
 
@@ -149,6 +149,9 @@ pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliErro
         SiteVerb::Unshare { prefix, name } => SiteChange::Unshare(about(name, Some(prefix))),
         SiteVerb::Grant { prefix, name, term, no_wait } => {
             grant(session, bytes(prefix), &name, term, !no_wait).await?;
+            if let Some(warning) = health::warn_of_unheard_sites(&status().await?.sites, &name) {
+                output::complain(format_args!("{warning}"));
+            }
             return Ok(output::line("OK")?);
         }
         SiteVerb::Revoke { prefix, force, no_wait } => {
@@ -255,8 +258,9 @@ async fn wait(
             return Err(coded(
                 1,
                 format!(
-                    "the change is recorded, but {prefix} still waits for site {site}: it may be cut off, \
-                     loading, or have keys with leases there. See `quorate ctl site list`"
+                    "the change is recorded, but {prefix} still waits for site {site}: it may be \
+                     cut off, loading, out of room, or have keys with leases there. See \
+                     `quorate ctl site list`"
                 ),
             ));
         }

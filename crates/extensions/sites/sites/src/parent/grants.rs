@@ -36,7 +36,10 @@ pub(crate) fn grant(
     let old = orders_in(space, &SiteSpan::prefix(prefix)).into_iter().next();
     // A lease is a cluster's own, so its keys would never expire at the new owner.
     if old.as_ref().is_none_or(|old| old.is_lapsed) && space.has_leased_keys(prefix) {
-        return Err(format!("keys under {} have leases, which cannot move", shown(prefix)));
+        return Err(format!(
+            "keys under {} have leases, which cannot move: delete those keys, or let them expire",
+            shown(prefix)
+        ));
     }
     match old {
         None => issue(space, order, now_ms),

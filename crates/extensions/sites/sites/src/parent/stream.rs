@@ -216,7 +216,7 @@ fn offer(
         // it its keys.
         let may_go_on = |held: &PrefixHolding| !is_closed || held.load_from.is_some();
         resumed = resumed.filter(|held| held.id == grant.epoch && may_go_on(held));
-        may_load = !grant.is_contested;
+        may_load = !grant.is_contested && !request.paused_feeds.contains(&grant.epoch);
         offer.is_contested = grant.is_contested;
         offer.withheld_for = grant.withheld_for;
         (offer.id, offer.is_owned, offer.term_ms) = (grant.epoch, true, grant.term_ms);
