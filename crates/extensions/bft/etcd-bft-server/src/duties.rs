@@ -89,6 +89,16 @@ fn revoked(name: &str) -> HealthFinding {
     PEER_REFUSED.finding(Severity::Critical, what).with_remedy(format!("Replace it: {REPLACE}"))
 }
 
+fn still_accepted(name: &str) -> HealthFinding {
+    let what = format!("The key of {name} is revoked, but the revocation is not in force here.");
+    PROTECTION_OFF.finding(Severity::Critical, what).with_remedy(format!(
+        "Members refuse no more keys than leaves them a quorum, and do not pass on a revocation of \
+         their own key from --trusted-root-file. Replace the revoked members one at a time: \
+         {REPLACE} Until then, try `quorate ctl audit revoke-key` at another member for the most \
+         urgent key."
+    ))
+}
+
 /// The member owns the registry, so this holds it weakly.
 struct BftKeySpace(Weak<Shared>);
 
@@ -136,9 +146,12 @@ impl Subsystem for BftKeySpace {
             .iter()
             .filter(|it| refusals.contains_key(&(it.id, Refusal::Equivocation.name())));
         report.check("proposals", liars.map(|it| equivocated(&it.name)));
-        let mut names = handle.revoked_members();
-        names.extend(handle.0.keys.is_revoked.then(|| handle.0.config.name.clone()));
-        report.check("revoked keys", names.iter().map(|it| revoked(it)));
+        let revocations = handle.0.revocations.lock();
+        let refused = members.iter().filter(|it| revocations.in_force.contains(&it.id));
+        report.check("revoked keys", refused.map(|it| revoked(&it.name)));
+        let accepted = members.iter().filter(|it| revocations.waiting.contains(&it.id));
+        report.check("revoked keys", accepted.map(|it| still_accepted(&it.name)));
+        drop(revocations);
         let lacks_nonce = lacks_nonce(&handle.0, &handle.listed());
         let finding =
             || PROTECTION_OFF.finding(Severity::Warning, LACKS_NONCE).with_remedy(FINALIZE);

@@ -4,13 +4,18 @@
 //! and passes them on. A revocation names a member and a serial number, but the list of members has
 //! only names and keys. So a member whose name has a revocation counts as revoked, unless it has
 //! shown a certificate of its key that is not.
+//!
+//! Without consensus, members can take revocations that are harmless one by one, and together leave
+//! no quorum. So only the knowledge is permanent. What is in force follows from it, whatever the
+//! order: the revoked members are refused while they are at most f, and otherwise none is. A choice
+//! among them could spare one that is down. For the same reason a revoked member keeps running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft as bft;
+use quorate_bft::{self as bft, protocol::liars_tolerated};
 use quorate_engine::{RowMap, Table, protection_key};
 use quorate_etcd_kv::Reader;
 use quorate_keys::signing::{
@@ -36,23 +41,32 @@ pub(crate) struct Revocations {
     pub(crate) list: Vec<KeyRevocation>,
     /// The certificate that each current member has shown of its key.
     shown: BTreeMap<u64, KeyCertificate>,
+    /// The members that are refused, as of the last [`Self::settle`].
+    pub(crate) in_force: BTreeSet<u64>,
+    /// The other members that the list or the root's file revokes.
+    pub(crate) waiting: BTreeSet<u64>,
 }
 
 impl Revocations {
     /// Reads the output of [`Self::encode`], and adds those that `state` was restored with.
     ///
     /// # Errors
-    /// It is malformed, or revokes this member's key.
+    /// It is malformed, or the backup revokes this member's key.
     pub(crate) fn load(stored: &[u8], state: &Reader, keys: &MemberKeys) -> Result<Self> {
         let mut loaded = Self::decode(stored)?;
         let inherited = state.inherited_rows(IN_BACKUP)?;
         for revocation in inherited.values().filter_map(|it| KeyRevocation::from_bytes(it).ok()) {
             // Under a new root or cluster name, the same name and serial number are another key's.
             if revocation.verify(&keys.root).is_ok_and(|it| it.cluster == keys.claims().cluster) {
+                ensure!(
+                    !revocation.unverified_claims().covers(keys.claims()),
+                    "this member's key is revoked: add a member with a new name and key, then \
+                     remove this one"
+                );
                 loaded.add(revocation, keys)?;
             }
         }
-        loaded.check_own(keys).map(|()| loaded)
+        Ok(loaded)
     }
 
     fn decode(stored: &[u8]) -> Result<Self> {
@@ -87,12 +101,43 @@ impl Revocations {
         RevocationsRecord { revocations: revocations.collect() }.encode_to_vec()
     }
 
-    pub(crate) fn check_own(&self, keys: &MemberKeys) -> Result<()> {
-        ensure!(
-            !self.covers(keys.claims()),
-            "this member's key is revoked: add a member with a new name and key, then remove this one"
-        );
-        Ok(())
+    /// Takes the revocations in the root's file, and decides which are in force. If the file would
+    /// make the revoked members more than f, its revocations of further members all wait.
+    pub(crate) fn settle(&mut self, members: &[bft::Member], keys: &MemberKeys) {
+        self.shown.retain(|id, _| members.iter().any(|member| member.id == *id));
+        let me = members.iter().find(|it| it.key == keys.claims().key.as_bytes());
+        if let Some(me) = me {
+            // After a failure this member counts by its name, as the others do.
+            let _ = self.show(me, keys.certificate.clone(), keys);
+        }
+        let tolerated = liars_tolerated(members.len());
+        let known = self.revoked(members);
+        let mut named = known.clone();
+        // `keys` lacks the revocation of this member's own key.
+        named.extend(me.filter(|_| keys.is_revoked).map(|it| it.id));
+        named.extend(keys.revocations().flat_map(|it| self.hit_by(it, members)));
+        for revocation in keys.revocations() {
+            if named.len() <= tolerated || self.hit_by(revocation, members).is_subset(&known) {
+                // The root has signed it, so only a full list refuses it. Then its member waits.
+                let _ = self.add(revocation.clone(), keys);
+            }
+        }
+        let revoked = self.revoked(members);
+        self.in_force = if revoked.len() <= tolerated { revoked } else { BTreeSet::new() };
+        self.waiting = &named - &self.in_force;
+    }
+
+    /// Takes a revocation that a peer passes on. A refused peer could end its refusal with one.
+    ///
+    /// # Errors
+    /// Those of [`Self::add`].
+    pub(crate) fn hear(
+        &mut self,
+        from: u64,
+        revocation: KeyRevocation,
+        keys: &MemberKeys,
+    ) -> Result<()> {
+        if self.in_force.contains(&from) { Ok(()) } else { self.add(revocation, keys) }
     }
 
     /// Adds a revocation, unless its key is revoked already.
@@ -133,11 +178,6 @@ impl Revocations {
         Ok(())
     }
 
-    /// Forgets the certificates of all but `members`.
-    pub(crate) fn keep_shown(&mut self, members: &[bft::Member]) {
-        self.shown.retain(|id, _| members.iter().any(|member| member.id == *id));
-    }
-
     pub(crate) fn keys(&self) -> impl Iterator<Item = &RevokedKey> {
         self.list.iter().map(KeyRevocation::unverified_claims)
     }
@@ -146,11 +186,29 @@ impl Revocations {
         self.keys().any(|key| key.covers(claims))
     }
 
+    /// The members that the list revokes, in force or not.
+    pub(crate) fn revoked(&self, members: &[bft::Member]) -> BTreeSet<u64> {
+        members.iter().filter(|it| self.is_revoked(it)).map(|it| it.id).collect()
+    }
+
     pub(crate) fn is_revoked(&self, member: &bft::Member) -> bool {
-        if let Some(certificate) = self.shown.get(&member.id) {
-            return self.covers(certificate.unverified_claims());
+        self.keys().any(|key| self.is_of(key, member))
+    }
+
+    /// The members that `revocation` would revoke.
+    pub(crate) fn hit_by(
+        &self,
+        revocation: &KeyRevocation,
+        members: &[bft::Member],
+    ) -> BTreeSet<u64> {
+        let key = revocation.unverified_claims();
+        members.iter().filter(|it| self.is_of(key, it)).map(|it| it.id).collect()
+    }
+
+    fn is_of(&self, key: &RevokedKey, member: &bft::Member) -> bool {
+        match self.shown.get(&member.id) {
+            Some(certificate) => key.covers(certificate.unverified_claims()),
+            None => key.member == Listing::of(member).name,
         }
-        let name = Listing::of(member).name;
-        self.keys().any(|key| key.member == name)
     }
 }

@@ -9,7 +9,6 @@ use quorate_keys::signing::{KeyRevocation, RevokedKey};
 use tokio::sync::oneshot;
 
 use crate::{
-    members::Listing,
     shared::{BftHandle, Shared},
     state::REPLICATED,
 };
@@ -45,38 +44,20 @@ impl BftHandle {
     pub fn revoked_keys(&self) -> Vec<RevokedKey> {
         self.0.revocations.lock().keys().cloned().collect()
     }
-
-    /// The names of the members whose keys are revoked.
-    pub(crate) fn revoked_members(&self) -> Vec<String> {
-        let members = self.0.published.lock().members.clone();
-        let revocations = self.0.revocations.lock();
-        let revoked = members.iter().filter(|member| revocations.is_revoked(member));
-        revoked.map(|member| Listing::of(member).name).collect()
-    }
 }
 
 impl Shared {
-    /// Takes the revocations in `--trusted-root-file` as if an operator had given each.
-    pub(crate) fn take_root_revocations(&self, members: &[bft::Member]) {
-        for revocation in self.keys.revocations() {
-            if let Err(error) = self.add_revocation(revocation.clone(), members) {
-                let RevokedKey { member: name, serial, .. } = revocation.unverified_claims();
-                let why = format!("{error:#}");
-                tracing::warn!(name, serial, why, "a revocation in --trusted-root-file waits");
-            }
-        }
-    }
-
     fn add_revocation(&self, revocation: KeyRevocation, members: &[bft::Member]) -> Result<()> {
         let keys = &self.keys;
         let mut revocations = self.revocations.lock();
+        let is_own = revocation.unverified_claims().covers(keys.claims());
+        let is_of_member = !revocations.hit_by(&revocation, members).is_empty();
         let mut next = revocations.clone();
         next.add(revocation, keys)?;
-        ensure!(!next.covers(keys.claims()), "it is of this member's key: ask another member");
-        let [before, after] = [&*revocations, &next]
-            .map(|list| members.iter().filter(|member| list.is_revoked(member)).count());
+        ensure!(!is_own, "it is of this member's key: ask another member");
+        let after = next.revoked(members).len();
         ensure!(
-            after <= before.max(liars_tolerated(members.len())),
+            !is_of_member || after <= liars_tolerated(members.len()),
             "{after} of the {} members would be revoked, which leaves no quorum: replace one first",
             members.len()
         );

@@ -29,7 +29,7 @@ impl BftNode {
         let take = || {
             let mut revocations = shared.revocations.lock();
             if let Ok(revocation) = KeyRevocation::from_bytes(bytes) {
-                return revocations.add(revocation, &shared.keys);
+                return revocations.hear(from, revocation, &shared.keys);
             }
             let member = self.members.iter().find(|member| member.id == from);
             let certificate = KeyCertificate::from_bytes(bytes)?;
@@ -44,7 +44,7 @@ impl BftNode {
     /// Makes new revocations durable, sends them to all members, and answers the calls that wait.
     ///
     /// # Errors
-    /// The disk fails, or this member's own key is revoked.
+    /// The disk fails.
     pub(super) fn store_revocations(&mut self, revokers: Vec<oneshot::Sender<()>>) -> Result<()> {
         let shared = &self.handle.0;
         if shared.revocations.lock().list.len() > self.gossip.stored {
@@ -55,7 +55,6 @@ impl BftNode {
                 tracing::info!(name = key.member, serial = key.serial, "a key is revoked");
                 self.send_keys(revocation.as_bytes());
             }
-            revocations.check_own(&shared.keys)?;
             self.gossip.stored = revocations.list.len();
             self.enforce_revocations();
         }
@@ -79,17 +78,12 @@ impl BftNode {
         (self.gossip.turn, self.gossip.sent_at) = (turn + 1, Some(Instant::now()));
     }
 
-    /// Tells the engine which members are revoked.
+    /// Tells the engine which members to refuse.
     pub(super) fn enforce_revocations(&mut self) {
         let shared = &self.handle.0;
         let mut revocations = shared.revocations.lock();
-        revocations.keep_shown(&self.members);
-        if let Some(me) = self.members.iter().find(|it| it.id == shared.origin.member_id()) {
-            // After a failure this member counts by its name, as the others do.
-            let _ = revocations.show(me, shared.keys.certificate.clone(), &shared.keys);
-        }
-        let revoked = self.members.iter().filter(|member| revocations.is_revoked(member));
-        self.engine.set_revoked(revoked.map(|member| member.id).collect());
+        revocations.settle(&self.members, &shared.keys);
+        self.engine.set_revoked(revocations.in_force.clone());
     }
 
     fn send_keys(&self, bytes: &[u8]) {

@@ -207,7 +207,7 @@ impl BftNode {
         shared.log_settings();
         let mut effects = Vec::new();
         let engine = start_engine(&shared, &certified, &mut log, &mut effects)?;
-        shared.take_root_revocations(engine.members());
+        shared.revocations.lock().settle(engine.members(), &shared.keys);
         crate::duties::warn_without_nonce(&shared, engine.members());
         let status = engine.status();
         // A late answer to an earlier process must match no question.

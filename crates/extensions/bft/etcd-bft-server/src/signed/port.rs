@@ -52,7 +52,7 @@ impl ReplyPort for BftHandle {
     }
 
     fn is_revoked(&self, member: &bft::Member) -> bool {
-        self.0.revocations.lock().is_revoked(member)
+        self.0.revocations.lock().in_force.contains(&member.id)
     }
 
     fn listed(&self) -> Vec<bft::Member> {

@@ -1,5 +1,4 @@
-//! The feature level: the switch, bounded purges and replicated settings. And the revocations in a
-//! member's root file.
+//! The feature level: the switch, bounded purges and replicated settings.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,7 +14,7 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::{authpb::User, etcdserverpb::AuthUserGrantRoleRequest};
-use quorate_keys::signing::{MemberKeys, RevokedKey, RootAlgorithm, RootKey, RootPublicKey};
+use quorate_keys::signing::MemberKeys;
 use quorate_vfs::MemoryVfs;
 
 use super::{
@@ -366,17 +365,4 @@ async fn stopped_member_replays_its_log_at_the_feature_level() {
     }
     let stopped = StoppedBftMember::open(Arc::clone(&disks[0]) as _, "/member".as_ref()).unwrap();
     assert_eq!(stopped.store().reader().compact_revision(), 2);
-}
-
-#[test]
-fn member_takes_the_revocations_of_its_root_file_as_far_as_a_quorum_is_left() {
-    let root = RootKey::from_seed(RootAlgorithm::Ed25519, &[0; 32]).unwrap();
-    let revoke = |name: &str| {
-        let key = RevokedKey { cluster: "etcd-cluster".into(), member: name.into(), serial: 1 };
-        root.revoke(key).unwrap().to_pem()
-    };
-    let file = [root.public_key().to_pem(), revoke("b"), revoke("c")].concat();
-    let keys = MemberKeys { root: RootPublicKey::from_pem(&file).unwrap(), ..keys("a") };
-    let revoked = node_beside_old(keys, config, &Network::default()).handle().revoked_keys();
-    assert_eq!(revoked.into_iter().map(|it| it.member).collect::<Vec<_>>(), ["b"]);
 }

@@ -5,6 +5,7 @@ mod cluster;
 mod level;
 mod machine;
 mod recovery;
+mod revocations;
 mod signed_clients;
 mod signed_machine;
 mod snapshots;

@@ -86,7 +86,7 @@ fn codes(member: &BftHandle) -> Vec<String> {
     member.0.metrics.subsystems.examine().findings.into_iter().map(|it| it.code).collect()
 }
 
-fn revocation(seed: u8, member: &str, serial: u64) -> KeyRevocation {
+pub(super) fn revocation(seed: u8, member: &str, serial: u64) -> KeyRevocation {
     let key = RevokedKey { cluster: "etcd-cluster".into(), member: member.into(), serial };
     RootKey::from_seed(RootAlgorithm::Ed25519, &[seed; 32]).unwrap().revoke(key).unwrap()
 }
@@ -205,7 +205,7 @@ async fn survivors_data_bootstraps_a_new_cluster_in_which_its_leases_end() {
 }
 
 #[tokio::test]
-async fn revocation_spreads_survives_a_restart_and_stops_its_member() {
+async fn revocation_spreads_and_survives_a_restart() {
     let network = Network::default();
     let disks = disks();
     bootstrap_cluster(&disks);
@@ -218,9 +218,10 @@ async fn revocation_spreads_survives_a_restart_and_stops_its_member() {
     assert!(refusal(revocation(0, "a", 1)).await.contains("ask another member"));
     a.0.revoke_key(&revocation(0, "d", 1).to_pem()).await.unwrap();
     assert!(refusal(revocation(0, "c", 1)).await.contains("leaves no quorum"));
-    assert!(d.1.join().unwrap().unwrap_err().to_string().contains("key is revoked"));
-    network.lock().remove(&d.0.identity().member_id);
-    assert!(node(3, &disks[3], &network).unwrap_err().to_string().contains("key is revoked"));
+    let is_refused = |it: &&Running| it.0.0.revocations.lock().in_force.len() == 1;
+    quorate_test_support::wait_until("the revocation", || [&a, &b, &c, &d].iter().all(is_refused));
+    assert!(codes(&d.0).contains(&"peer-refused".into()));
+    d.stop(&network);
     order(&b.0, put("k", "v", 0)).await;
     for member in [a, b, c] {
         member.stop(&network);
