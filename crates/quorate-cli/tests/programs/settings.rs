@@ -94,6 +94,28 @@ fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
 }
 
 #[test]
+fn protected_retention_is_reported_and_named_in_the_remedy_of_a_full_quota() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let flags = "--protect-retention --auto-compaction-retention=1h --quota-backend-bytes=200000";
+    let _server = Program::server(home.path(), "a", port, flags);
+    let at = &local_url(port);
+    ctl_at_last(at, &["get", "k"]);
+    let put = format!("put k {}", "v".repeat(20_000));
+    quorate_test_support::wait_until("the full quota", || run(at, &put).is_err());
+    let doctor = || {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["ctl", "--endpoints", at, "doctor", "-w", "json"]);
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
+    };
+    let is_named = || doctor().contains("frees nothing within the retention");
+    quorate_test_support::wait_until("the way out", is_named);
+    assert!(doctor().contains(r#""protect-retention":"#));
+    run(at, "settings set auto-compaction-retention 0").unwrap();
+    quorate_test_support::wait_until("the plain remedy", || !is_named());
+}
+
+#[test]
 fn protected_retention_stops_a_clients_compaction() {
     let home = tempfile::tempdir().unwrap();
     let port = free_ports();

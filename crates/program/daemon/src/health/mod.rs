@@ -6,13 +6,19 @@ pub mod checklist;
 mod protections;
 mod retention;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_duties::{BackgroundTask, ClockOffset, Feature, HealthFinding, clock_skew};
 use quorate_etcd_api::{
-    backend::Backend,
+    backend::{Backend, layers::BackendLayers},
     examination::{CLOCK_QUESTION, listed_members},
     metrics::Metrics,
 };
@@ -52,7 +58,13 @@ pub fn watch_member(
     let latest = Arc::new(Mutex::new(<[Option<HealthFinding>; 3]>::default()));
     let found = Arc::clone(&latest);
     let inherited = protections::of_other_modes(&backend.reader(), settings.consensus);
+    let is_protected = Arc::new(AtomicBool::new(false));
+    let protects = Arc::clone(&is_protected);
     metrics.subsystems.register(BackgroundTask::new("member's checks", move |report| {
+        // The key space was registered earlier, so its findings are there.
+        if protects.load(Relaxed) {
+            retention::name_the_protection(&mut report.findings);
+        }
         let [skew, cut, open] = found.lock().clone();
         report.check("clocks", skew);
         report.check("retention", cut);
@@ -66,6 +78,8 @@ pub fn watch_member(
         let mut skew = None;
         loop {
             for _ in 0..CHECKS_PER_COMPARISON {
+                let protected = backend.layers().and_then(BackendLayers::protected_retention);
+                is_protected.store(protected.is_some_and(|it| !it.is_off()), Relaxed);
                 let in_force = metrics.subsystems.settings();
                 let cut = retention.observe(&backend, &in_force, wall_clock_ms()).await;
                 let open = protections::of_initial_auth(&backend).filter(|_| has_initial_auth);

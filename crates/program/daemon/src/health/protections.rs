@@ -29,6 +29,7 @@ pub(super) fn uniform_flags(settings: &Settings) -> BTreeMap<String, String> {
         let server = &settings.server;
         flags.insert("max-request-bytes".to_owned(), server.max_request_bytes.to_string());
         flags.insert("max-txn-ops".to_owned(), server.max_txn_ops.to_string());
+        flags.insert("protect-retention".to_owned(), server.protects_retention.to_string());
     }
     flags
 }

@@ -6,7 +6,10 @@ use quorate_cli_common::flags::storage::CompactionMode;
 use quorate_duties::{
     ClusterSetting, HealthFinding,
     Severity::{Note, Warning},
-    codes::members::RETENTION_CUT,
+    codes::{
+        members::{QUOTA_ALARM, QUOTA_LOW, RETENTION_CUT},
+        space::TENANT_QUOTA_LOW,
+    },
     span_text,
 };
 use quorate_etcd_api::backend::Backend;
@@ -19,6 +22,18 @@ const SAMPLES_MAX: u64 = 8;
 /// The allowance for the members' clocks, and the least time between two samples.
 const SLACK_MS: u64 = 10_000;
 const PROTECT: &str = "With --protect-retention on all members, no client can cut it.";
+const SHORTEN: &str = "With --protect-retention, a compaction frees nothing within the retention: \
+    shorten that first with `quorate ctl settings set auto-compaction-retention VALUE`.";
+
+/// Completes the remedies that rely on a compaction, at a member whose retention is protected.
+pub(super) fn name_the_protection(findings: &mut [HealthFinding]) {
+    let of_quotas = [QUOTA_ALARM.name, QUOTA_LOW.name, TENANT_QUOTA_LOW.name];
+    for finding in findings {
+        if of_quotas.contains(&finding.code.as_str()) || finding.remedy.contains("ctl compaction") {
+            finding.remedy = format!("{} {SHORTEN}", finding.remedy);
+        }
+    }
+}
 
 /// One member's observations of the history's reach.
 #[derive(Debug, Default)]

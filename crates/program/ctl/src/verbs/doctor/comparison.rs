@@ -11,6 +11,9 @@ use quorate_raft::NodeId;
 
 type Processes = BTreeMap<String, ProcessHealth>;
 
+/// A member that does not report this flag is of a release without that protection.
+const PROTECT_RETENTION: &str = "protect-retention";
+
 /// Compares the reports. A process that lacks a value, as of an earlier release, is left out.
 pub(super) fn examine(processes: &Processes) -> HealthReport {
     let mut settings = Values::default();
@@ -26,6 +29,10 @@ pub(super) fn examine(processes: &Processes) -> HealthReport {
             if !is_witness || flag.starts_with("peer-") {
                 flags.add(flag, value, name);
             }
+        }
+        let serves_keys = !is_witness && process.backup_parts.contains(&BackupPart::Keys);
+        if serves_keys && !process.uniform_flags.contains_key(PROTECT_RETENTION) {
+            flags.add(PROTECT_RETENTION, "false", name);
         }
     }
     let mut report = HealthReport::default();
@@ -105,6 +112,24 @@ mod tests {
         let expected =
             ["The setting quota is 1 at c; 2 at a, b.", "--auth is false at b; true at a."];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn member_of_an_earlier_release_protects_no_retention() {
+        let with = |value: &str, part| {
+            found(|name, process| {
+                if name == "c" {
+                    process.backup_parts = [part].into();
+                    process.members.clear();
+                } else {
+                    process.uniform_flags.insert(PROTECT_RETENTION.into(), value.into());
+                }
+            })
+        };
+        let differs = "--protect-retention is false at c; true at a, b.";
+        assert_eq!(with("true", BackupPart::Keys), [differs]);
+        assert!(with("false", BackupPart::Keys).is_empty());
+        assert!(with("true", BackupPart::Regions).is_empty());
     }
 
     #[test]
