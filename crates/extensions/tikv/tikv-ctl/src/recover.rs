@@ -9,7 +9,10 @@ use anyhow::{Context, bail};
 use clap::Args;
 use quorate_cli_common::{CliError, output::complain};
 use quorate_ctl::{
-    client::{pd_http::PdHttp, session::Session},
+    client::{
+        pd_http::{PdError, PdHttp},
+        session::Session,
+    },
     print::{Answer, Lines},
 };
 use serde::{Deserialize, Serialize};
@@ -122,10 +125,7 @@ pub(crate) async fn run(
     let mut last = plan;
     let mut changed_at = Instant::now();
     loop {
-        let now = next(&pd, &path, true).await.context(
-            "the recovery has not ended, and can be repeated. It needs a majority of etcd's \
-             members: if that is lost too, start one with --force-new-cluster first",
-        )?;
+        let now = next(&pd, &path, true).await.map_err(unfinished)?;
         if now.state == "whole" {
             complain(
                 "Recovered. Each of these regions has one voter until it is replicated again.",
@@ -147,6 +147,19 @@ pub(crate) async fn run(
         last = now;
         tokio::time::sleep(RECOVERY_POLL).await;
     }
+}
+
+/// Adds the way out of a lost majority to `error`, unless the user lacks the right.
+fn unfinished(error: anyhow::Error) -> anyhow::Error {
+    let is_denied =
+        matches!(error.downcast_ref(), Some(PdError::Rejected { status: 401 | 403, .. }));
+    if is_denied {
+        return error;
+    }
+    error.context(
+        "the recovery has not ended, and can be repeated. It needs a majority of etcd's members: \
+         if that is lost too, start one with --force-new-cluster first",
+    )
 }
 
 /// Polls until the state is not `waiting`.
@@ -238,6 +251,15 @@ impl Answer for Recovery {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn denied_user_is_not_advised_to_force_a_new_cluster() {
+        let advises = |status| {
+            let error = unfinished(PdError::Rejected { status, text: String::new() }.into());
+            format!("{error:#}").contains("--force-new-cluster")
+        };
+        assert_eq!([401, 403, 503].map(advises), [false, false, true]);
+    }
 
     #[test]
     fn plan_says_how_to_keep_what_it_gives_up() {
