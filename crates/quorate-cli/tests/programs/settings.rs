@@ -1,5 +1,6 @@
 //! `ctl settings` on real members. `region_backup` has the settings of TiKV's API.
 
+use quorate_test_support::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -94,25 +95,23 @@ fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
 }
 
 #[test]
-fn protected_retention_is_reported_and_named_in_the_remedy_of_a_full_quota() {
+fn protected_retention_is_compared_and_named_in_the_remedy_of_a_full_quota() {
     let home = tempfile::tempdir().unwrap();
-    let port = free_ports();
-    let flags = "--protect-retention --auto-compaction-retention=1h --quota-backend-bytes=200000";
-    let _server = Program::server(home.path(), "a", port, flags);
-    let at = &local_url(port);
-    ctl_at_last(at, &["get", "k"]);
+    let shared = "--auto-compaction-retention=1h --quota-backend-bytes=200000";
+    let flags = |name: &str| format!("{shared} --protect-retention={}", name == "b");
+    let (_members, at) = cluster(home.path(), &["a", "b"], flags);
+    ctl_at_last(&at, &["put", "k", "v"]);
     let put = format!("put k {}", "v".repeat(20_000));
-    quorate_test_support::wait_until("the full quota", || run(at, &put).is_err());
-    let doctor = || {
+    wait_until("the full quota", || run(&at, &put).is_err_and(|it| it.contains("space exceeded")));
+    let doctor_says = |text: &str| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["ctl", "--endpoints", at, "doctor", "-w", "json"]);
-        String::from_utf8(command.output().unwrap().stdout).unwrap()
+        command.args(["ctl", "--endpoints", &at, "doctor"]);
+        String::from_utf8(command.output().unwrap().stdout).unwrap().contains(text)
     };
-    let is_named = || doctor().contains("frees nothing within the retention");
-    quorate_test_support::wait_until("the way out", is_named);
-    assert!(doctor().contains(r#""protect-retention":"#));
-    run(at, "settings set auto-compaction-retention 0").unwrap();
-    quorate_test_support::wait_until("the plain remedy", || !is_named());
+    wait_until("the difference", || doctor_says("--protect-retention is false at a; true at b"));
+    wait_until("the way out", || doctor_says("frees nothing within the retention"));
+    run(&at, "settings set auto-compaction-retention 0").unwrap();
+    wait_until("the plain remedy", || !doctor_says("frees nothing within the retention"));
 }
 
 #[test]
@@ -135,7 +134,7 @@ fn protected_retention_stops_a_clients_compaction() {
     for line in ["retention 0", "mode revision", "retention 6 --force"] {
         run(at, &format!("settings set auto-compaction-{line}")).unwrap();
     }
-    quorate_test_support::wait_until("the automatic compaction", || oldest() == 3);
+    wait_until("the automatic compaction", || oldest() == 3);
     for _ in 10..=12 {
         run(at, "put k v").unwrap();
     }
@@ -189,7 +188,7 @@ fn byzantine_safe_cluster_takes_a_change_at_every_member() {
     let (three, _) = all.rsplit_once(',').unwrap();
     ctl_at_last(three, &["settings", "set", "auto-compaction-retention", "24h"]);
     let unasked = all.rsplit(',').next().unwrap();
-    quorate_test_support::wait_until("the setting at the fourth member", || {
+    wait_until("the setting at the fourth member", || {
         run(unasked, "settings").is_ok_and(|shown| shown.contains("value 24h, from the cluster"))
     });
 }
