@@ -126,7 +126,8 @@ class Cluster:
     def try_ctl(self, *line: object, at: Sequence[Process] = (), stdin: str = "") -> Result:
         asked = at or [member for member in self.of_kind("member") if member.running]
         endpoints = ",".join(member.client for member in asked)
-        signing = self.signing if line[0] in ("put", "del", "compaction") else []
+        is_change = line[0] in ("put", "del", "compaction") or line[:2] == ("upgrade", "finalize")
+        signing = self.signing if is_change else []
         return self.machine.call("ctl", "--endpoints", endpoints, *signing, *line, stdin=stdin)
 
     def ctl(self, *line: object, at: Sequence[Process] = ()) -> str:
