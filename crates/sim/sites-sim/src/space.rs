@@ -1,5 +1,6 @@
 //! The room that forwarded writes take at a parent, and caches and tenants at a site.
 
+use quorate_random::SplitMix64;
 use quorate_sites::{
     Absorption, BacklogShares, CacheRoom, KeyWrite, SiteChange, SiteSpan, SiteView,
     room::{QuotaUse, put_bytes},
@@ -68,6 +69,7 @@ struct Cache {
     now_ms: u64,
     compactions: u32,
     is_full: bool,
+    quota_bytes: u64,
 }
 
 impl Cache {
@@ -76,13 +78,14 @@ impl Cache {
         parent.limits.batch_bytes = 0;
         parent.apply(1, SiteChange::Share(about("c/", "a")));
         sync_repeatedly(&mut site, &mut parent);
-        Self { parent, site, room: CacheRoom::default(), now_ms: 0, compactions: 0, is_full: false }
+        let room = CacheRoom::default();
+        Self { parent, site, room, now_ms: 0, compactions: 0, is_full: false, quota_bytes: 1_600 }
     }
 
     fn quota(&self) -> QuotaUse {
         let pairs = self.site.pairs(&SiteSpan::prefix(&"".into()), usize::MAX).0;
         let used_bytes = put_bytes(&pairs) + self.site.history_bytes;
-        QuotaUse { used_bytes, quota_bytes: 1_600, is_full: self.is_full }
+        QuotaUse { used_bytes, quota_bytes: self.quota_bytes, is_full: self.is_full }
     }
 
     /// Returns the number of batches and pages that the parent has sent.
@@ -90,9 +93,9 @@ impl Cache {
         self.now_ms += step_ms;
         let mut request = site::request(&self.site, 1, true, 0).unwrap();
         self.room.prepare(&mut request, self.now_ms);
-        let mut reply = self.parent.serve(&request, 1, 0);
-        let offer = &reply.offers[0];
-        let sent = offer.batches.len() + usize::from(offer.page.is_some());
+        let mut reply = self.parent.serve(&request, 1, self.parent.limits.batch_bytes);
+        let sent =
+            reply.offers.first().map_or(0, |it| it.batches.len() + usize::from(it.page.is_some()));
         let quota = self.quota();
         self.room.admit(&self.site, &request, &mut reply, quota, self.now_ms);
         self.site.apply(1, SiteChange::Absorb(Absorption::of(&request, reply)));
@@ -193,9 +196,9 @@ fn overfull_site_takes_only_changes_that_halve_their_keys() {
 #[test]
 fn halving_change_does_not_take_a_site_past_seven_eighths() {
     let mut cache = Cache::new();
-    cache.change(write(0, 1));
+    (0..3).for_each(|number| cache.change(write(number, 1)));
     cache.room.note_compaction();
-    cache.site.history_bytes = 1_290;
+    cache.site.history_bytes = 1_090;
     cache.change(KeyWrite::put("c/00", "2"));
     assert_eq!((cache.site.get(b"c/00").unwrap()[0], cache.compactions), (1, 1));
     cache.run();
@@ -234,12 +237,12 @@ fn changes_of_one_reply_add_up_unless_their_keys_are_not_loaded() {
 }
 
 #[test]
-fn load_of_a_grant_stops_short_of_the_quota_until_it_is_revoked() {
+fn load_of_a_grant_stops_at_three_quarters_until_it_is_revoked() {
     let mut cache = Cache::new();
     (0..20).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
     cache.parent.apply(1, grant("d/", "a", 0));
     cache.run();
-    assert_eq!(cache.site.count("d/"), 15);
+    assert_eq!(cache.site.count("d/"), 12);
     assert!(cache.room.failure().unwrap().text.contains("the granted prefix \"d/\""));
     cache.parent.apply(1, revoke("d/", false));
     cache.run();
@@ -259,11 +262,91 @@ fn full_site_loads_a_grant_whose_keys_it_has() {
 }
 
 #[test]
-fn oversized_share_leaves_room_for_a_cache_in_use() {
+fn lone_grant_loads_up_to_fifteen_sixteenths() {
     let mut cache = Cache::new();
     (0..20).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
-    cache.parent.apply(1, SiteChange::Share(about("d/", "a")));
+    cache.parent.apply(1, SiteChange::Unshare(about("c/", "a")));
+    cache.parent.apply(1, revoke("p/", true));
+    cache.parent.apply(1, grant("d/", "a", 0));
     cache.run();
-    (0..2).for_each(|number| cache.change(write(number, 1)));
-    assert_eq!((cache.site.count("d/"), cache.site.count("c/")), (10, 2));
+    assert_eq!(cache.site.count("d/"), 15);
+}
+
+#[test]
+fn prefix_that_returns_after_a_restore_may_use_the_reserve() {
+    let mut cache = Cache::new();
+    let own = |number| KeyWrite::put(format!("p/{number:02}"), vec![1; 64]);
+    (0..14).for_each(|number| cache.site.change(own(number), 1).unwrap());
+    cache.run();
+    cache.parent = cache.parent.restored();
+    cache.parent.change(own(20), 1).unwrap();
+    cache.parent.apply(1, enrolment("a".into(), 0));
+    cache.parent.apply(1, SiteChange::Share(about("c/", "a")));
+    cache.parent.apply(1, grant("p/", "a", 0));
+    cache.run();
+    assert_eq!(cache.parent.stranded("a"), [KeyWrite::delete("p/20")]);
+}
+
+#[test]
+fn small_prefix_has_its_share_of_an_eighth_and_stops_short_of_the_quota() {
+    for (own_bytes, keys) in [(12_000, 10), (15_200, 3), (15_201, 2)] {
+        let mut cache = Cache::new();
+        cache.quota_bytes = 16_000;
+        cache.parent.limits.batch_bytes = 1 << 20;
+        cache.site.change(KeyWrite::put("p/k", vec![0; own_bytes - 35]), 1).unwrap();
+        cache.parent.apply(1, SiteChange::Share(about("d/", "a")));
+        cache.run();
+        (0..20).for_each(|number| cache.parent.change(write(number, 1), 1).unwrap());
+        cache.run();
+        assert_eq!(cache.site.count("c/"), keys);
+    }
+}
+
+/// Large prefixes are shared or granted at any time, and grow without end. The small ones, which
+/// may come later, stay below 400 bytes, and the site's own keys below an eighth of its quota.
+#[test]
+fn large_prefixes_stop_neither_small_ones_nor_the_sites_own_puts() {
+    const SMALL: [&str; 3] = ["a/", "c/", "z/"];
+    const LARGE: [&str; 2] = ["b/", "x/"];
+    for seed in 0..quorate_test_support::cases(12, 60) {
+        let random = &mut SplitMix64::mixed(seed);
+        let mut cache = Cache::new();
+        cache.quota_bytes = random.one_of([24_000, 40_000]);
+        cache.parent.limits.batch_bytes = random.one_of([500, 1_500]);
+        cache.parent.limits.feed_bytes = random.one_of([2_000, 1 << 20]);
+        let mut given = vec!["c/"];
+        for step in 0..150 {
+            let key = format!("{}{step}", random.one_of(LARGE));
+            // The parent cannot write a prefix that it has granted.
+            let _ = cache.parent.change(KeyWrite::put(key, vec![1; random.index(1_500)]), 1);
+            let prefix = random.one_of(["a/", "z/", "b/", "x/"]);
+            if random.one_in(10) && !given.contains(&prefix) {
+                given.push(prefix);
+                if LARGE.contains(&prefix) && random.one_in(2) {
+                    for number in 0..50 {
+                        let write = KeyWrite::put(format!("{prefix}g{number}"), vec![1; 900]);
+                        cache.parent.change(write, 1).unwrap();
+                    }
+                    cache.parent.apply(1, grant(prefix, "a", 0));
+                } else {
+                    cache.parent.apply(1, SiteChange::Share(about(prefix, "a")));
+                }
+            }
+            let key = format!("{}{}", random.one_of(SMALL), random.below(4));
+            cache.parent.change(KeyWrite::put(key, vec![2; random.index(60)]), 1).unwrap();
+            let own = vec![3; usize::try_from(cache.quota_bytes / 160).unwrap() - 40];
+            cache.site.change(KeyWrite::put(format!("p/{}", step / 8), own), 1).unwrap();
+            assert!(cache.quota().used_bytes <= cache.quota_bytes, "{seed}: own puts fail");
+            cache.exchange(random.one_of([100, 2_000]));
+            let failure = cache.room.failure().map(|it| it.text).unwrap_or_default();
+            assert!(SMALL.iter().all(|it| !failure.contains(it)), "{seed}: {failure}");
+        }
+        (0..200).for_each(|_| _ = cache.exchange(500));
+        assert!(cache.quota().used_bytes > cache.quota_bytes / 3 * 2, "{seed}: nothing is large");
+        for prefix in SMALL.into_iter().filter(|prefix| given.contains(prefix)) {
+            let [cached, wanted] = [&cache.site, &cache.parent]
+                .map(|it| it.pairs(&SiteSpan::prefix(&prefix.into()), usize::MAX));
+            assert_eq!(cached, wanted, "{seed}");
+        }
+    }
 }

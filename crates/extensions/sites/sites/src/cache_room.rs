@@ -6,9 +6,10 @@
 //! says so. None of this is replicated, so it holds at every feature level and under every parent.
 //!
 //! The parent also decides how large a prefix is when it grants it, so that load waits in the same
-//! way, just short of the quota.
+//! way. The prefixes' sizes decide which of them waits: a small one may use room that is closed to
+//! the large ones.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use bytes::Bytes;
 use quorate_probe::rare;
@@ -16,19 +17,23 @@ use quorate_probe::rare;
 use crate::{
     KeyWrite, PrefixHolding, PrefixOffer, SiteBug, SiteSpan, SiteView, SyncReply, SyncRequest,
     health::{LinkFailure, LinkFault, some_of},
-    prefix_end,
+    kept, prefix_end,
     room::{QuotaUse, put_bytes},
     shown, site,
 };
 
-/// One part in this many of a site's quota is closed to the growth of its caches. Changes that do
-/// not grow them may use half of that part, until the next compaction.
+/// One part in this many of a site's quota is closed to the growth of large prefixes. Changes
+/// that do not grow them may use half of that part, until the next compaction.
 const CACHE_RESERVE_PART: u64 = 4;
-/// Beside a cache that is in use, the load of another leaves it one more part in this many. Only
-/// its last page may take that room, so a small prefix is still loaded.
-const NEIGHBOUR_PART: u64 = 8;
-/// One part in this many of a site's quota is closed to the load of a grant.
+/// One part in this many is closed even to a grant that takes its room from no other prefix.
 const GRANT_RESERVE_PART: u64 = 16;
+/// One part in this many is closed even to small prefixes.
+const SMALL_RESERVE_PART: u64 = 32;
+/// A prefix is small if it is within its fair share of one part in this many of the quota. So a
+/// crowd of middling prefixes leaves the reserve alone.
+const SMALL_PART: u64 = 8;
+/// That part is at most this large, which bounds the read that measures it.
+const SMALL_BYTES_MAX: u64 = 16 << 20;
 /// Above half of the quota, the site compacts when caches have written one part in this many.
 const COMPACTION_PART: u64 = 16;
 /// The pause before a cache without room asks for its changes again.
@@ -83,17 +88,24 @@ impl CacheRoom {
         }
         let holdings = site::link(view).unwrap_or_default().holdings;
         let mut stalls = BTreeMap::new();
+        let prefixes: Vec<_> = reply.offers.iter().map(|offer| offer.prefix.clone()).collect();
         for offer in &mut reply.offers {
             let held = holdings.iter().find(|held| held.id == offer.id && !offer.restarts);
             let from = held.map_or(Some(offer.prefix.clone()), |held| held.load_from.clone());
             let batches = offer.batches.len();
-            let has_neighbour = holdings
-                .iter()
-                .any(|it| !it.is_owned && it.load_from.is_none() && it.prefix != offer.prefix);
+            let mut room = PrefixRoom {
+                view,
+                prefix: offer.prefix.clone(),
+                prefixes: &prefixes,
+                quota: &mut quota,
+                taken_bytes: 0,
+                slack: OnceCell::new(),
+            };
             let is_whole = if offer.is_owned {
-                trim_grant(view, offer, &mut quota)
+                let has_claim = prefixes.len() == 1 || kept::was_owned(view, &holdings, offer);
+                room.trim_grant(offer, has_claim)
             } else {
-                trim(view, offer, from.as_ref(), has_neighbour, &mut quota)
+                room.trim_cache(offer, from.as_ref())
             };
             let feed = offer.batches.iter().flat_map(|batch| &batch.writes);
             let taken = feed.chain(offer.page.iter().flat_map(|page| &page.pairs));
@@ -160,82 +172,117 @@ impl CacheRoom {
     }
 }
 
+/// The quota without one part in `part`.
+fn short_of(quota_bytes: u64, part: u64) -> u64 {
+    quota_bytes - quota_bytes / part
+}
+
 fn rewrite_limit(quota_bytes: u64) -> u64 {
-    quota_bytes - quota_bytes / (2 * CACHE_RESERVE_PART)
+    short_of(quota_bytes, 2 * CACHE_RESERVE_PART)
 }
 
-/// Takes a page that does not fit out of a grant's offer. Returns whether it fitted. Keys that the
-/// site has already take no room, so a full site gets its own prefix back.
-fn trim_grant(view: &dyn SiteView, offer: &mut PrefixOffer, quota: &mut QuotaUse) -> bool {
-    let mut bytes = 0;
-    let mut replaced = 0;
-    for pair in offer.page.iter().flat_map(|page| &page.pairs) {
-        let (stored, _) = view.pairs(&SiteSpan::key(&pair.key), 0);
-        if stored.first().is_none_or(|it| it.value != pair.value) {
-            bytes += put_bytes([pair]);
-            replaced += put_bytes(&stored);
+/// The size of the site's keys in `span`. The read ends once it has passed `bytes_max`.
+fn stored_bytes(view: &dyn SiteView, span: &SiteSpan, bytes_max: u64) -> u64 {
+    put_bytes(&view.pairs(span, usize::try_from(bytes_max).unwrap_or(usize::MAX)).0)
+}
+
+/// The room for one offer of a reply.
+struct PrefixRoom<'a> {
+    view: &'a dyn SiteView,
+    prefix: Bytes,
+    /// All prefixes of the site.
+    prefixes: &'a [Bytes],
+    quota: &'a mut QuotaUse,
+    /// The size of the offer's changes that have fitted.
+    taken_bytes: u64,
+    /// See [`Self::measure_slack`]. It is measured only once a change needs it.
+    slack: OnceCell<Option<u64>>,
+}
+
+impl PrefixRoom<'_> {
+    /// Takes a page that does not fit out of a grant's offer. Returns whether it fitted. Keys that
+    /// the site has already take no room, so a full site gets its own prefix back. A grant
+    /// `has_claim` to the reserve if no other prefix needs that.
+    fn trim_grant(&mut self, offer: &mut PrefixOffer, has_claim: bool) -> bool {
+        let mut bytes = 0;
+        let mut replaced = 0;
+        for pair in offer.page.iter().flat_map(|page| &page.pairs) {
+            let (stored, _) = self.view.pairs(&SiteSpan::key(&pair.key), 0);
+            if stored.first().is_none_or(|it| it.value != pair.value) {
+                bytes += put_bytes([pair]);
+                replaced += put_bytes(&stored);
+            }
         }
+        let reserve_part = if has_claim { GRANT_RESERVE_PART } else { CACHE_RESERVE_PART };
+        let fits = self.take(bytes, reserve_part, || replaced);
+        offer.page.take_if(|_| !fits);
+        fits
     }
-    let limit = quota.quota_bytes - quota.quota_bytes / GRANT_RESERVE_PART;
-    let fits = take(quota, bytes, limit, || replaced);
-    offer.page.take_if(|_| !fits);
-    fits
-}
 
-/// Cuts a cache's offer before its first change that does not fit. `from` is the first key that is
-/// not loaded. Returns whether all fitted.
-fn trim(
-    view: &dyn SiteView,
-    offer: &mut PrefixOffer,
-    from: Option<&Bytes>,
-    has_neighbour: bool,
-    quota: &mut QuotaUse,
-) -> bool {
-    let limit = quota.quota_bytes - quota.quota_bytes / CACHE_RESERVE_PART;
-    let stored = |span: &SiteSpan, bytes_max: u64| {
-        put_bytes(&view.pairs(span, usize::try_from(bytes_max).unwrap_or(usize::MAX)).0)
-    };
-    let fitting = offer.batches.iter().take_while(|batch| {
-        let writes = || batch.writes.iter().filter(|it| from.is_none_or(|from| it.key < from));
-        let replaced = || writes().map(|write| stored(&SiteSpan::key(&write.key), 0)).sum();
-        take(quota, put_bytes(writes()), limit, replaced)
-    });
-    let fitting = fitting.count();
-    let cut = offer.batches.split_off(fitting);
-    let is_whole = cut.is_empty()
-        && offer.page.as_ref().zip(from).is_none_or(|(page, from)| {
-            let end = page.next.clone().or_else(|| prefix_end(&offer.prefix));
-            let bytes = put_bytes(&page.pairs);
-            let leaves_room = has_neighbour && end != prefix_end(&offer.prefix);
-            let limit = limit - if leaves_room { quota.quota_bytes / NEIGHBOUR_PART } else { 0 };
-            take(quota, bytes, limit, || stored(&SiteSpan { start: from.clone(), end }, 2 * bytes))
+    /// Cuts a cache's offer before its first change that does not fit. `from` is the first key that
+    /// is not loaded. Returns whether all fitted.
+    fn trim_cache(&mut self, offer: &mut PrefixOffer, from: Option<&Bytes>) -> bool {
+        let view = self.view;
+        let fitting = offer.batches.iter().take_while(|batch| {
+            let writes = || batch.writes.iter().filter(|it| from.is_none_or(|from| it.key < from));
+            let replaced =
+                || writes().map(|write| stored_bytes(view, &SiteSpan::key(&write.key), 0)).sum();
+            self.take(put_bytes(writes()), CACHE_RESERVE_PART, replaced)
         });
-    if !is_whole {
-        offer.position = offer.position.saturating_sub(cut.len() as u64);
-        offer.page = None;
-        offer.behind_ms = None;
+        let fitting = fitting.count();
+        let cut = offer.batches.split_off(fitting);
+        let is_whole = cut.is_empty()
+            && offer.page.as_ref().zip(from).is_none_or(|(page, from)| {
+                let end = page.next.clone().or_else(|| prefix_end(&offer.prefix));
+                let span = SiteSpan { start: from.clone(), end };
+                let bytes = put_bytes(&page.pairs);
+                self.take(bytes, CACHE_RESERVE_PART, || stored_bytes(view, &span, 2 * bytes))
+            });
+        if !is_whole {
+            offer.position = offer.position.saturating_sub(cut.len() as u64);
+            offer.page = None;
+            offer.behind_ms = None;
+        }
+        is_whole
     }
-    is_whole
-}
 
-/// Charges a change that puts `bytes` in the place of `replaced` ones, if it fits. Keys grow only
-/// up to `growth_limit`.
-fn take(
-    quota: &mut QuotaUse,
-    bytes: u64,
-    growth_limit: u64,
-    replaced: impl FnOnce() -> u64,
-) -> bool {
-    let QuotaUse { used_bytes, quota_bytes, is_full } = *quota;
-    let is_within = |limit: u64| !is_full && used_bytes.saturating_add(bytes) <= limit;
-    let fits = bytes == 0 || is_within(growth_limit) || {
-        let replaced = replaced();
-        // A change that halves its keys is the way out for a site that is full already.
-        (bytes <= replaced && is_within(rewrite_limit(quota_bytes)))
-            || (2 * bytes <= replaced && used_bytes > rewrite_limit(quota_bytes))
-    };
-    if fits {
-        quota.used_bytes = used_bytes.saturating_add(bytes);
+    /// Charges a change that puts `bytes` in the place of `replaced` ones, if it fits. One part in
+    /// `reserve_part` of the quota is closed to the growth of a large prefix.
+    fn take(&mut self, bytes: u64, reserve_part: u64, replaced: impl FnOnce() -> u64) -> bool {
+        let QuotaUse { used_bytes, quota_bytes, is_full } = *self.quota;
+        let is_within = |limit: u64| !is_full && used_bytes.saturating_add(bytes) <= limit;
+        let fits = bytes == 0 || is_within(short_of(quota_bytes, reserve_part)) || {
+            let replaced = replaced();
+            // A change that halves its keys is the way out for a site that is full already.
+            (bytes <= replaced && is_within(rewrite_limit(quota_bytes)))
+                || (2 * bytes <= replaced && used_bytes > rewrite_limit(quota_bytes))
+                || (is_within(short_of(quota_bytes, SMALL_RESERVE_PART))
+                    && self.stays_small(bytes.saturating_sub(replaced)))
+        };
+        if fits {
+            self.quota.used_bytes = used_bytes.saturating_add(bytes);
+            self.taken_bytes += bytes;
+        }
+        fits
     }
-    fits
+
+    fn stays_small(&self, growth: u64) -> bool {
+        *self.slack.get_or_init(|| self.measure_slack()) >= Some(self.taken_bytes + growth)
+    }
+
+    /// The bytes by which the prefix can grow and stay [small](SMALL_PART). `None` if it is large.
+    fn measure_slack(&self) -> Option<u64> {
+        let mut left = (self.quota.quota_bytes / SMALL_PART).min(SMALL_BYTES_MAX);
+        let size_of =
+            |prefix, bytes_max| stored_bytes(self.view, &SiteSpan::prefix(prefix), bytes_max);
+        let own = size_of(&self.prefix, left);
+        // The prefixes below an equal part need only their size, and the others share the rest.
+        let mut sharers = self.prefixes.len() as u64;
+        let others = self.prefixes.iter().filter(|prefix| **prefix != self.prefix);
+        let part = left / sharers;
+        for size in others.map(|prefix| size_of(prefix, part)).filter(|size| *size < part) {
+            (left, sharers) = (left - size, sharers - 1);
+        }
+        (left / sharers).checked_sub(own)
+    }
 }

@@ -55,8 +55,8 @@ quorate_duties::finding_codes! {
         "A site has no room for a shared prefix, so its cache is out of date. A quarter of the \
          site's quota is kept for its own prefixes. Or a granted prefix is too large to load.",
         "Raise the site's quota with `quorate ctl settings set quota-backend-bytes SIZE` there. \
-         Or delete keys of the prefix at the parent, or run `site unshare PREFIX NAME` or \
-         `site revoke PREFIX`.";
+         Or, at the parent, delete keys of a shared prefix or run `site unshare PREFIX NAME`. For \
+         a granted prefix, run `site revoke PREFIX`, delete keys, and grant it again.";
 
     SITE_BACKLOG_FULL = "site-backlog-full",
         "A site's backlog is near its bound, or at it. At the bound the site refuses puts.",
