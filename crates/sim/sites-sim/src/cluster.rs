@@ -2,7 +2,7 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{Hash, Hasher},
     ops::Bound,
 };
@@ -22,6 +22,8 @@ pub(crate) struct Cluster {
     /// Each key's value, unless it is deleted, and the revision of its last change.
     keys: BTreeMap<Bytes, (Option<Bytes>, i64)>,
     revision: i64,
+    /// The keys that have a lease.
+    pub(crate) leased: BTreeSet<Bytes>,
     /// Every value that was put, in order.
     pub(crate) puts: Vec<Bytes>,
     pub(crate) bug: Option<SiteBug>,
@@ -264,6 +266,7 @@ impl SiteSpace for Cluster {
         self.revision += i64::from(!writes.is_empty());
         for write in writes {
             let value = (!write.is_delete).then(|| write.value.clone());
+            self.leased.remove(&write.key);
             self.puts.extend(value.clone());
             let old = self.keys.insert(write.key.clone(), (value, self.revision));
             let old = old.and_then(|(value, _)| Some(KeyWrite::put(write.key.clone(), value?)));
@@ -276,8 +279,8 @@ impl SiteSpace for Cluster {
         self.write(&pairs.map(|pair| KeyWrite::delete(pair.key)).collect::<Vec<_>>());
     }
 
-    fn has_leased_keys(&self, _: &[u8]) -> bool {
-        false
+    fn has_leased_keys(&self, prefix: &[u8]) -> bool {
+        self.leased.iter().any(|key| key.starts_with(prefix))
     }
 
     fn may_have_changed(&self, key: &[u8], revision: i64) -> bool {

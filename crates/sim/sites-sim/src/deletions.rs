@@ -105,14 +105,16 @@ fn lease_that_ends_while_its_prefix_is_withheld_is_set_aside() {
 
 #[test]
 fn notes_of_whole_copies_keep_their_bytes_and_need_level_8() {
-    let whole = KeptSpan { is_whole_copy: true, ..KeptSpan::default() };
+    let whole = KeptSpan { is_whole_copy: true, has_own_leases: true, ..KeptSpan::default() };
     let held = PrefixHolding { whole_spans: vec![whole], ..PrefixHolding::default() };
-    assert_eq!(held.encode_to_vec(), b"\x82\x01\x04\x0a\x00\x20\x01");
+    assert_eq!(held.encode_to_vec(), b"\x82\x01\x06\x0a\x00\x20\x01\x28\x01");
     for order in [grant("c/", "a", 0), SiteChange::Share(about("c/", "a"))] {
         let (backup, mut site) = after_a_deletion(&order);
         site.is_below_level_8 = true;
         site.sync(&mut Cluster::default(), 1);
-        assert!(parent::status(&site, 1).kept.iter().all(|kept| !kept.is_whole_copy));
+        assert!(
+            parent::status(&site, 1).kept.iter().all(|it| !it.is_whole_copy && !it.has_own_leases)
+        );
         restore(&backup, &mut site, &order);
         assert_eq!(site::link(&site).unwrap().holdings[0].whole_spans, []);
     }

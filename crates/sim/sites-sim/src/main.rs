@@ -28,6 +28,8 @@ mod histories;
 #[cfg(test)]
 mod key_space;
 #[cfg(test)]
+mod leases;
+#[cfg(test)]
 mod mishaps;
 mod operations;
 mod restores;

@@ -279,7 +279,7 @@ fn lease_that_ends_during_a_load_deletes_nothing_at_the_parent() {
         sync_repeatedly(&mut site, &mut parent);
         site.write(&[KeyWrite::delete("p/old")]);
         capture(&mut site, vec![KeyWrite::delete("p/old")]);
-        assert_eq!(site.backlog().len(), usize::from(is_old_site));
+        assert_eq!(site.backlog().len(), 1);
         sync_repeatedly(&mut site, &mut parent);
         assert_eq!(parent.get(b"p/old").unwrap(), "newer");
     }

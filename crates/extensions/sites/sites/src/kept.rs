@@ -44,6 +44,11 @@ pub(crate) fn was_owned(
     all(view).iter().chain(compared).any(|it| it.is_complete && it.span.overlaps(&offer.prefix))
 }
 
+/// Whether `key` is kept, and its lease still counts.
+pub(crate) fn has_own_lease(view: &dyn SiteView, key: &[u8]) -> bool {
+    all(view).iter().any(|kept| kept.has_own_leases && kept.span.contains(key))
+}
+
 impl KeptSpan {
     fn shows_deletions(&self) -> bool {
         self.is_complete || self.is_whole_copy
@@ -51,10 +56,11 @@ impl KeptSpan {
 }
 
 impl PrefixHolding {
-    /// Whether this load gives a key back to the site that owned it before a restore. The key then
-    /// stays on its lease.
+    /// Whether this load gives a key back to the site that owned it. The key then stays on its
+    /// lease.
     pub(crate) fn regains(&self, key: &[u8]) -> bool {
-        self.is_owned && self.whole_spans.iter().any(|it| it.is_complete && it.span.contains(key))
+        self.is_owned
+            && self.whole_spans.iter().any(|it| it.has_own_leases && it.span.contains(key))
     }
 
     /// The [`Self::whole_spans`] of a load that replaces this holding.
@@ -63,7 +69,12 @@ impl PrefixHolding {
             return self.whole_spans;
         }
         let span = SiteSpan::prefix(&self.prefix);
-        vec![KeptSpan { span, is_whole_copy: true, ..KeptSpan::default() }]
+        vec![KeptSpan {
+            span,
+            is_whole_copy: true,
+            has_own_leases: self.is_owned,
+            ..KeptSpan::default()
+        }]
     }
 
     /// Notes a span that the load has compared. The pages of one kept span make one entry.
@@ -71,7 +82,8 @@ impl PrefixHolding {
         match self.whole_spans.last_mut() {
             Some(last)
                 if last.span.end.as_ref() == Some(&compared.span.start)
-                    && last.is_complete == compared.is_complete =>
+                    && last.is_complete == compared.is_complete
+                    && last.has_own_leases == compared.has_own_leases =>
             {
                 last.span.end = compared.span.end;
             }
@@ -164,7 +176,10 @@ pub(crate) fn keep_or_delete(
 fn keep_held(space: &mut dyn SiteSpace, held: &PrefixHolding, span: SiteSpan, nonce: u64) {
     if held.load_from.is_none() {
         let is_whole_copy = !held.is_owned && space.has_standing_grants();
-        return keep(space, &KeptSpan { span, nonce, is_complete: held.is_owned, is_whole_copy });
+        let has_own_leases = held.is_owned && space.has_standing_grants();
+        let kept =
+            KeptSpan { span, nonce, is_complete: held.is_owned, is_whole_copy, has_own_leases };
+        return keep(space, &kept);
     }
     for whole in &held.whole_spans {
         if let Some(span) = whole.span.shared_with(&span) {
@@ -214,7 +229,9 @@ pub(crate) fn set_aside(
         forget(space, &kept);
         let compared = kept.span.shared_with(span);
         if let Some(span) = compared.filter(|_| notes_whole && kept.shows_deletions()) {
-            held.note_whole(KeptSpan { span, nonce: 0, ..kept });
+            // A span that was kept below feature level 8 records its owner only as `is_complete`.
+            let has_own_leases = kept.has_own_leases || kept.is_complete;
+            held.note_whole(KeptSpan { span, nonce: 0, has_own_leases, ..kept });
         }
         for rest in kept.span.without([&*span]) {
             keep(space, &KeptSpan { span: rest, ..kept });

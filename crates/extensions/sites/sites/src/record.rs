@@ -172,6 +172,10 @@ pub struct KeptSpan {
     /// the site ever had it. Never set below feature level 8.
     #[prost(bool, tag = "4")]
     pub is_whole_copy: bool,
+    /// The site was the last to serve them as their owner, as far as it knows, so their leases
+    /// still count. Never set below feature level 8.
+    #[prost(bool, tag = "5")]
+    pub has_own_leases: bool,
 }
 
 /// At a parent: keys that a site owned under an earlier enrolment, and still keeps.

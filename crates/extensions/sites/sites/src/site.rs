@@ -99,14 +99,18 @@ pub(crate) fn append(space: &mut dyn SiteSpace, mut link: LinkState, writes: Vec
     let mut reloaded = BTreeSet::new();
     let with_epoch = |write: KeyWrite| {
         let owns = |held: &&PrefixHolding| held.is_owned && write.key.starts_with(&held.prefix);
-        let held = link.holdings.iter().find(owns)?;
-        if held.load_from.is_none() || !space.has_standing_grants() {
+        let held = link.holdings.iter().find(owns);
+        let is_served =
+            |it: &&PrefixHolding| it.load_from.is_none() || !space.has_standing_grants();
+        if let Some(held) = held.filter(is_served) {
             return Some(KeyWrite { epoch: held.id, ..write });
         }
-        // During a load, only a lease of an earlier grant changes a key, which the load replaces.
-        // After a restore that would bring the key back for ever, so its deletion is set aside.
-        held.regains(&write.key).then(|| {
-            reloaded.insert(held.id);
+        // Otherwise only a lease of an earlier grant changes a key. A load or a recovery would
+        // bring the key back for ever, so its deletion is set aside.
+        let is_own = held.is_some_and(|held| held.regains(&write.key))
+            || kept::has_own_lease(space, &write.key);
+        is_own.then(|| {
+            reloaded.extend(held.map(|held| held.id));
             KeyWrite { epoch: 0, ..write }
         })
     };
