@@ -352,3 +352,15 @@ fn site_that_reaches_level_5_does_not_mark_its_holdings_as_kept() {
     sync_repeatedly(&mut site, &mut parent);
     assert_eq!(parent::status(&site, 1).kept, []);
 }
+
+#[test]
+fn new_successor_takes_only_that_promise_from_the_earlier_one() {
+    let (mut parent, _) = pair();
+    parent.apply(1, grant("q/", "a", 0));
+    Cluster::site_of(&mut parent, "b", 1);
+    for prefix in ["p/", "q/"] {
+        parent.apply(1, grant(prefix, "b", 0));
+    }
+    parent.apply(1, revoke("p/", false));
+    assert_eq!(parent::site(&parent, "b").unwrap().promised, ["q/"]);
+}
