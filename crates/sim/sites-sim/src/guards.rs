@@ -364,3 +364,21 @@ fn new_successor_takes_only_that_promise_from_the_earlier_one() {
     parent.apply(1, revoke("p/", false));
     assert_eq!(parent::site(&parent, "b").unwrap().promised, ["q/"]);
 }
+
+#[test]
+fn range_that_leaves_its_prefix_is_refused_at_a_site() {
+    let (_, site) = pair();
+    let span = SiteSpan { start: "p/k".into(), end: Some("q".into()) };
+    assert_eq!(locate(&site, &[span], Some(1)), Err(SiteRefusal::CrossesOwners));
+}
+
+#[test]
+fn backlog_that_fits_has_no_leave_to_exceed_the_quota() {
+    let (parent, mut site) = pair();
+    put(&mut site, "p/k", "1");
+    site.change(KeyWrite::delete("p/k"), 1).unwrap();
+    let mut sent = site::request(&site, 1, true, 1_000).unwrap();
+    sent.effect = Some(room::backlog_effect(&site).unwrap());
+    let quota = QuotaUse { used_bytes: 0, quota_bytes: 1_000, is_full: false };
+    assert!(!room::admit_batches(&parent, &mut sent, quota) && !sent.may_exceed_quota);
+}

@@ -61,6 +61,18 @@ fn tenant_stops_at_its_part_of_a_backlog_that_is_half_full() {
     assert_eq!(["p/a/1", "p/b/1"].map(|key| fill(&mut site, tenants, key)), [8, 0]);
 }
 
+#[test]
+fn tally_of_a_backlog_has_far_fewer_parts_than_batches() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, enrolment("a".into(), 1 << 17));
+    site.sync(&mut parent, 1);
+    let write = KeyWrite::put("p/k", vec![0; 5]);
+    (0..2_000).for_each(|_| site.change(write.clone(), 1).unwrap());
+    let mut shares = BacklogShares::default();
+    assert!(shares.exhausted(&site, vec!["p/".into()], [&write.key]).is_some());
+    assert!((1..500).contains(&format!("{shares:?}").matches("last_seq").count()));
+}
+
 /// A site with a quota of 1,600 bytes that caches `c/`.
 struct Cache {
     parent: Cluster,
