@@ -362,3 +362,14 @@ fn large_prefixes_stop_neither_small_ones_nor_the_sites_own_puts() {
         }
     }
 }
+
+#[test]
+fn prefix_of_more_than_its_part_of_16_mib_is_large_under_any_quota() {
+    for (value_bytes, keys) in [(15 << 20, 1), (16 << 20, 0)] {
+        let mut cache = Cache::new();
+        cache.parent.limits.feed_bytes = u64::MAX;
+        (cache.quota_bytes, cache.site.history_bytes) = (1 << 30, 3 << 28);
+        cache.change(KeyWrite::put("c/k", vec![0; value_bytes]));
+        assert_eq!(cache.site.count("c/"), keys);
+    }
+}
