@@ -40,7 +40,7 @@ pub(crate) struct Revocations {
     /// Each is verified.
     pub(crate) list: Vec<KeyRevocation>,
     /// The certificate that each current member has shown of its key.
-    shown: BTreeMap<u64, KeyCertificate>,
+    pub(crate) shown: BTreeMap<u64, KeyCertificate>,
     /// The members that are refused, as of the last [`Self::settle`].
     pub(crate) in_force: BTreeSet<u64>,
     /// The other members that the list or the root's file revokes.

@@ -132,3 +132,18 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PkiErr
         PkiError::Io { action, path, source }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_file_is_not_extended_beyond_what_verifiers_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let root = "a root of thirty-two characters.";
+        fs::write(file.path(), root).unwrap();
+        let sections = "r".repeat(ROOT_FILE_BYTES_MAX - 16);
+        assert!(extend_root_file(file.path(), &sections).is_err());
+        assert_eq!(fs::read_to_string(file.path()).unwrap(), root);
+    }
+}

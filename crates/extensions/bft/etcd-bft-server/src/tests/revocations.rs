@@ -135,3 +135,13 @@ async fn members_serve_and_report_under_revocations_of_two_of_four() {
         }
     }
 }
+
+#[test]
+fn certificate_of_a_removed_member_is_forgotten() {
+    let keys = keys("a");
+    let mut state = Revocations::default();
+    state.settle(&members(&NAMES), &keys);
+    assert!(state.shown.contains_key(&0));
+    state.settle(&members(&NAMES)[1..], &keys);
+    assert!(state.shown.is_empty());
+}
