@@ -189,8 +189,8 @@ impl Shard {
         }
     }
 
-    /// Passes each entry once if the shard is above `kept`, and drops unused keys and values down to
-    /// that.
+    /// Passes each entry once if the shard is above `kept`, and drops unused keys and values down
+    /// to that.
     pub(super) fn sweep(&mut self, kept: CacheBounds) {
         if self.bytes <= kept.keys && self.value_bytes <= kept.values {
             return;

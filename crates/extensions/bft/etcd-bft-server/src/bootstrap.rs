@@ -116,8 +116,8 @@ impl Hello {
     }
 }
 
-/// The claims of the certificate in a hello, if this cluster's root has signed them, and whether the
-/// member supports the feature level.
+/// The claims of the certificate in a hello, if this cluster's root has signed them, and whether
+/// the member supports the feature level.
 pub(crate) fn claims_on(hello: &[u8], keys: &MemberKeys) -> Result<(KeyClaims, bool)> {
     let (hello, claims) = Hello::open(hello, keys)?;
     Ok((claims, hello.level >= FEATURE_LEVEL.into()))

@@ -10,7 +10,7 @@
 //! | `clients/NAME/`, `stores/NAME/` | `tls.key`, `tls.crt` |
 //! | `users/NAME/` | `signing.key`, `signing.crt`, and later keys |
 //!
-//! No file is ever overwritten, but `root.pub` gains the revocations. A directory appears whole or not at all.
+//! Only `root.pub` is ever replaced, to add revocations. A directory appears whole or not at all.
 
 mod ca;
 mod files;

@@ -1,4 +1,4 @@
-//! An operator who keeps a list of the orders, and does what the findings say.
+//! The simulated operator. It keeps a list of the orders, and does what the findings say.
 
 use bytes::Bytes;
 use quorate_duties::{HealthFinding, HealthReport};

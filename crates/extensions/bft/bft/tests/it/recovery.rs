@@ -1,4 +1,5 @@
-//! Members on old copies of their logs, stopped members, revoked keys, and clusters with one genesis.
+//! Members on old copies of their logs, stopped members, revoked keys, and clusters with one
+//! genesis.
 
 use bytes::Bytes;
 use quorate_bft::{Effect, Event, Member, Refusal, protocol::Message, verify_anchor};
@@ -130,7 +131,7 @@ fn batch_that_waits_for_an_epoch_with_a_nonce_executes_and_a_restart_keeps_the_n
     let next: Vec<_> =
         members(1..=5).into_iter().map(|it| Member { info: WITH_NONCE.into(), ..it }).collect();
     cluster.cut.clear();
-    // The fourth member has the blocks, but its batch reaches nobody before the epoch ends.
+    // The fourth member has the blocks, but its batch reaches no peer before the epoch ends.
     for id in 1..=3 {
         cluster.step(id, Event::Approve(next.clone()));
     }
