@@ -1,5 +1,5 @@
 //! Checks that every link to a heading resolves, and that the book's table of contents lists every
-//! page below `docs/`.
+//! page below `docs/`, but none that is for contributors.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,16 @@ use crate::source::Source;
 
 const BOOK: &str = "docs/";
 const CONTENTS: &str = "docs/SUMMARY.md";
+/// The beginnings of the paths of the pages for contributors, which stay out of the site's search.
+const FOR_CONTRIBUTORS: [&str; 7] = [
+    "docs/checking-the-checks.md",
+    "docs/decisions/",
+    "docs/etcd-semantics.md",
+    "docs/extensions.md",
+    "docs/formats/",
+    "docs/raft-scenarios.md",
+    "docs/simulators.md",
+];
 
 /// The problems with the links between these pages.
 pub(crate) fn problems(pages: &[Source]) -> Vec<String> {
@@ -22,8 +32,14 @@ pub(crate) fn problems(pages: &[Source]) -> Vec<String> {
     let listed: BTreeSet<_> =
         find(CONTENTS).into_iter().flat_map(links).map(|(path, _)| path).collect();
     let chapters = pages.iter().map(|page| &page.path).filter(|path| path.starts_with(BOOK));
-    let unlisted = chapters.filter(|path| *path != CONTENTS && !listed.contains(*path));
-    problems.extend(unlisted.map(|path| format!("{CONTENTS} does not list {path}")));
+    for path in chapters.filter(|path| *path != CONTENTS) {
+        let is_for_users = !FOR_CONTRIBUTORS.iter().any(|start| path.starts_with(start));
+        if is_for_users && !listed.contains(path) {
+            problems.push(format!("{CONTENTS} does not list {path}"));
+        } else if !is_for_users && listed.contains(path) {
+            problems.push(format!("{CONTENTS} lists {path}, which is for contributors"));
+        }
+    }
     problems
 }
 
@@ -73,14 +89,17 @@ mod tests {
     #[test]
     fn absent_headings_and_unlisted_pages_are_found() {
         let pages = [
-            (CONTENTS, "[A](book/a.md)"),
+            (CONTENTS, "[A](book/a.md) [C](formats/c.md)"),
             ("docs/book/a.md", "## Alarm: `NOSPACE`\n```sh\n# comment\n```\n[up](#alarm-nospace)"),
             ("docs/book/in/b.md", "[good](../a.md#alarm-nospace), [bad](../a.md#comment)"),
+            ("docs/formats/c.md", ""),
+            ("docs/formats/d.md", ""),
         ];
         let pages = pages.map(|(path, text)| Source { path: path.into(), text: text.into() });
         let expected = [
             "docs/book/in/b.md: docs/book/a.md has no heading #comment",
             "docs/SUMMARY.md does not list docs/book/in/b.md",
+            "docs/SUMMARY.md lists docs/formats/c.md, which is for contributors",
         ];
         assert_eq!(problems(&pages), expected);
     }
