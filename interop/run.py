@@ -5,7 +5,7 @@ usage: run.py [--binary PATH] [--breakable PATH] [--kill-seconds N] [--quake-sec
               [--quake-seed N] [--requests N] [--flips N] [--seed N] [--port N] [JOB ...]
 
 Jobs, all by default:
-  clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members
+  clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members; the tutorial's programs
   secured        those scripts and one of jetcd, under authentication and TLS, and through the leader's death
   restarts       a rolling restart under the Go, Java, Python and Rust clients, on a link of 100 Mbit/s, some of them paused; needs root
   post-quantum   three members move to ML-DSA certificates and the strict policy; OpenSSL 3.5 or later checks handshake and signatures
@@ -105,6 +105,7 @@ import sites
 import standby
 import syscalls
 import tikv_clients
+import tutorial
 import upgrade_modes
 import version_before
 from harness import jobs, profiles
@@ -233,6 +234,10 @@ def job_clients(options):
             line = [*SCRIPTS[name](), endpoints[1] if name == "python" else ",".join(endpoints)]
             yield f"clients/{name}", subprocess.run(line, timeout=180).returncode == 0
         yield "clients/etcdctl", etcdctl_script.run(etcdctl(), endpoints)
+    for name, check in {"config": tutorial.check_config, "lock": tutorial.check_lock}.items():
+        go = [go_program(f"tutorial-{name}", "go", f"./tutorial/{name}")]
+        python = [python_with_etcd3(), HERE / "python" / "tutorial" / f"{name}.py"]
+        yield f"clients/tutorial/{name}", passes(check, options.binary, options.port, go, python)
 
 
 @locked("node")

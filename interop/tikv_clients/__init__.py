@@ -6,6 +6,7 @@ import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness.builds import BUILD, build
@@ -87,6 +88,17 @@ def check_hello(binary: Path, port: int, language: str, *program: str | Path) ->
         assert f"hello from {language}" in said.splitlines(), said
 
 
+def check_transfer(binary: Path, port: int, *program: str | Path) -> None:
+    """A program of docs/book/tutorial.md. Its copies conflict, and each moves its 10 once."""
+    copies = 4
+    with stores(binary, port, size=1) as cluster, ThreadPoolExecutor(copies) as pool:
+        cluster.split(b"account/m")
+        for said in pool.map(lambda _: run(*program, cluster.address), range(copies)):
+            assert "committed" in said.splitlines(), said
+        balances = run(binary, "ctl", "--endpoints", cluster.address, "transaction", "scan").split()
+        assert balances == ["account/ann", str(-10 * copies), "account/zoe", str(10 * copies)], balances
+
+
 def check_script(binary: Path, port: int, *script: str | Path) -> None:
     with stores(binary, port) as cluster:
         for key in (b"\x40", RAW + b"\x40", RAW + b"\x80"):
@@ -107,7 +119,7 @@ def job_rust(options: argparse.Namespace) -> Results:
 
 
 def go_program(package: str = "tikv", module: str = "go") -> Path:
-    program = BUILD / "bin" / f"{module}-{package}"
+    program = BUILD / "bin" / f"{module}-{package.replace('/', '-')}"
     build(HERE.parent / "go", "go", "build", f"-modfile={module}.mod", "-o", program, f"./{package}")
     return program
 
@@ -126,6 +138,7 @@ def job_balance(options: argparse.Namespace) -> Results:
 def job_go(options: argparse.Namespace) -> Results:
     program, port = go_program(), options.port + PORT_OFFSET
     yield "tikv-go/book", passes(check_hello, options.binary, port, "Go", go_program("hello-tikv"))
+    yield "tikv-go/tutorial", passes(check_transfer, options.binary, port, go_program("tutorial/transfer"))
     yield "tikv-go/script", passes(check_script, options.binary, port, program, "script")
     kvproto = build(HERE.parent / "go", "go", "list", "-m", "-f", "{{.Dir}}", "github.com/pingcap/kvproto").strip()
     yield "tikv-go/fields", passes(fields.check, Path(kvproto) / "proto")
@@ -153,6 +166,8 @@ def job_python(options: argparse.Namespace) -> Results:
     build(HERE, home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r", "python/requirements.txt")
     python, port = home / "bin" / "python", options.port + PORT_OFFSET
     yield "tikv-python/book", passes(check_hello, options.binary, port, "Python", python, *WITHOUT_SHUTDOWN, HERE / "python" / "hello.py")
+    transfer = HERE.parent / "python" / "tutorial" / "transfer.py"
+    yield "tikv-python/tutorial", passes(check_transfer, options.binary, port, python, *WITHOUT_SHUTDOWN, transfer)
     yield "tikv-python/sharing", passes(sharing.check, options.binary, port, [python, *WITHOUT_SHUTDOWN, HERE / "python" / "sharing.py"])
     yield "tikv-python/script", passes(check_script, options.binary, port, python, *WITHOUT_SHUTDOWN, HERE / "python" / "clients.py")
 
