@@ -43,11 +43,10 @@ COUNTS = (
     ("copied_bytes", "Bytes copied"),
 )
 TABLES = re.compile(r"(?<=<!-- written by bench/beside_etcd.py -->\n).*?(?=<!-- end -->)", re.DOTALL)
-RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= With etcd's own)", re.MULTILINE)
-INSTALLED_LINE = re.compile(r"(?<=^- \*\*The build of `cargo install`:\*\* ).*", re.MULTILINE)
+RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*", re.MULTILINE)
 FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
 MEMORY_LINE = re.compile(r"(?<=^- \*\*Memory:\*\* ).*", re.MULTILINE)
-PLACES = {"docs/performance.md": (TABLES,), "README.md": (RATE_LINE, INSTALLED_LINE, FAILOVER_LINE, MEMORY_LINE)}
+PLACES = {"docs/performance.md": (TABLES,), "README.md": (RATE_LINE, FAILOVER_LINE, MEMORY_LINE)}
 # The median of two rounds is their mean, which one outlier moves.
 ROUNDS_MIN = 3
 # One line of `docs/beside-etcd.jsonl`.
@@ -66,7 +65,7 @@ class Conditions:
         return " and ".join(f"{delay_us / 1000:g} ms {what}" for delay_us, what in delays if delay_us)
 
 
-# The README quotes the last of these.
+# The README quotes the first of these.
 CLOUD = (Conditions(sync_us=2000), Conditions(round_trip_us=1000), Conditions(sync_us=2000, round_trip_us=1000))
 
 
@@ -167,12 +166,6 @@ def ratio(result: Result) -> float:
     return ours / theirs
 
 
-def ratio_range(result: Result) -> str:
-    """From Quorate's slowest round against etcd's fastest, to the reverse."""
-    theirs, ours = (cluster["figures"]["operations_per_second"] for cluster in result["clusters"])
-    return f"{ours['least'] / theirs['most']:.1f} to {ours['most'] / theirs['least']:.1f}"
-
-
 def row(cells: list[str]) -> str:
     return "| " + " | ".join(cells) + " |"
 
@@ -241,23 +234,20 @@ def everyday_tables(cloud: list[Result], small: Result, size: Size) -> str:
     return "\n".join([*lines, "", ""])
 
 
-def readme_lines(loads: list[Result], installed: list[Result], ends: list[Result], cloud: list[Result], small: Result, size: Size) -> dict[re.Pattern[str], str]:
-    puts, gets, kubernetes = (ratio_range(loads[index]) for index in (0, 1, -1))
-    killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
-    rate = f"{puts} times etcd's puts and {gets} times its gets from 100 clients, and {kubernetes} times under a synthetic load like Kubernetes'."
-    cloud_puts = next(load for load in cloud if load["conditions"] == str(CLOUD[-1]))
-    rate += f" With {CLOUD[-1]}, as in a cloud, puts reach {ratio_range(cloud_puts)} times."
-    resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
-    pauses = f"{silent['Quorate'] / 1000:.1f} s, against {silent['etcd'] / 1000:.1f}"
-    theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
-    memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of objects like Kubernetes', against {theirs:.0f} MB."
-    theirs, ours = medians(small, "peak_anonymous_memory_mb")
-    memory += f" A small cluster with {size.small_megabytes} MB of them takes {ours:.0f} MB, against {theirs:.0f} MB."
+def readme_lines(loads: list[Result], ends: list[Result], cloud: list[Result], small: Result, size: Size) -> dict[re.Pattern[str], str]:
+    """Each figure is written as in the tables, so that a reader finds it there."""
+    rate = f"from 100 clients, {ratio(loads[0]):.2f} times etcd's puts and {ratio(loads[1]):.2f} times its gets."
+    rate += f" With {CLOUD[0]}, as on a cloud volume, puts reach {ratio(cloud[0]):.2f} times."
+    killed, silent = ({name: f"{end['clusters'][name]['median_ms']:,.0f}" for name in NAMES} for end in ends)
+    resumed = f"writes resume {killed['Quorate']} ms after the leader is killed, against {killed['etcd']} ms."
+    theirs, ours = map(draw.digits, medians(loads[-1], "peak_anonymous_memory_mb"))
+    memory = f"{ours} MB for {size.kubernetes_megabytes} MB of objects like Kubernetes', against {theirs} MB."
+    theirs, ours = map(draw.digits, medians(small, "peak_anonymous_memory_mb"))
+    memory += f" In a small cluster a member takes {ours} MB, against {theirs} MB."
     return {
         RATE_LINE: rate,
-        INSTALLED_LINE: f"{ratio_range(installed[0])} times etcd's puts, and {ratio_range(installed[1])} times its gets.",
-        FAILOVER_LINE: f"{resumed} A leader that only falls silent costs {pauses}.",
-        MEMORY_LINE: f"{memory} No figure counts mapped files or the page cache.",
+        FAILOVER_LINE: f"{resumed} A leader that only falls silent costs {silent['Quorate']} ms, against {silent['etcd']}.",
+        MEMORY_LINE: f"{memory} Mapped files and the page cache are not counted.",
     }
 
 
@@ -330,15 +320,14 @@ def main() -> None:
     loads = [result for result in results if "load" in result]
     lines = [json.dumps(result, separators=(",", ":")) for result in [*results, *cloud, small, *counts, *ends]]
     texts = {TABLES: tables(loads, installed, counts, ends, size, version) + everyday_tables(cloud, small, size)}
-    texts |= readme_lines(loads, installed, ends, cloud, small, size)
+    texts |= readme_lines(loads, ends, cloud, small, size)
     print(*texts.values(), sep="\n")
-    files = rewritten_pages(texts) | {
-        "docs/beside-etcd.jsonl": "\n".join(lines) + "\n",
-        "docs/beside-etcd.svg": "\n".join(draw.draw(draw.parse(lines))) + "\n",
-    }
+    files = rewritten_pages(texts) | {"docs/beside-etcd.jsonl": "\n".join(lines) + "\n"}
     if not options.smoke:
         for path, text in files.items():
             (ROOT / path).write_text(text)
+        # Last, since a load without a name in draw.py must not cost the measurements.
+        (ROOT / "docs/beside-etcd.svg").write_text("\n".join(draw.draw(draw.parse(lines))) + "\n")
 
 
 if __name__ == "__main__":

@@ -3,7 +3,8 @@
     python3 bench/draw.py < docs/beside-etcd.jsonl > docs/beside-etcd.svg
 
 `beside_etcd.py` measures those lines, and calls this. `quorate bench --plot` draws all figures of
-one run; this draws three figures of eight loads, large enough for a first page, from several runs.
+one run; this draws three figures of up to eight loads, large enough for a first page, from several runs.
+Six loads are fixed. The other two have the lowest ratio of rates among the rest.
 """
 import json
 import math
@@ -19,57 +20,87 @@ FIGURES = (
     ("p99_ms", "p99 latency, ms", "less is better"),
     ("cpu_us", "CPU µs per operation", "less is better"),
 )
-# The loads of the chart, in its order: a pattern for the benchmark's name, a title and a detail.
-# The last three are all the loads of docs/performance.md's table whose rate is below etcd's.
-LOADS = (
-    ("put,clients=1", "Puts, 1 client", "3 members"),
-    ("put,clients=100", "Puts, 100 clients", "3 members"),
-    ("get", "Linearizable gets", "3 members, 100 clients"),
-    ("get,span=1000", "Ranges of 1,000 keys", "3 members, 100 clients"),
-    (r"kubernetes,size=(\d+)", "A load like Kubernetes'", r"3 members, \1 MB of objects"),
-    ("get,clients=4,keys=200000,span=500,versions=1,value=500,members=1", "Ranges in a large store", "1 member, 500 of 200,000 keys"),
-    ("keys,clients=2,keys=5000,span=5000,versions=30,value=500,past=1,members=1", "Key lists at an old revision", "1 member, 5,000 keys"),
-    ("snapshot,keys=50000,value=500,members=1", "Saving a snapshot", "1 member, 50,000 keys"),
+# The title and the detail of each load, by a pattern for the benchmark's name of it.
+NAMES = {
+    r"put,clients=1": ("Puts, 1 client", "3 members"),
+    r"put,clients=(\d+)": (r"Puts, \1 clients", "3 members"),
+    r"put,tls=1": ("Puts under TLS", "3 members, 100 clients"),
+    r"get": ("Linearizable gets", "3 members, 100 clients"),
+    r"get,tls=1": ("Gets under TLS", "3 members, 100 clients"),
+    r"get,span=1000": ("Ranges of 1,000 keys", "3 members, 100 clients"),
+    r"mixed,clients=(\d+)": (r"Gets and puts, \1 clients", "3 members"),
+    r"kubernetes,size=(\d+)": ("A load like Kubernetes'", r"3 members, \1 MB of objects"),
+    r"get,.*keys=200000,span=500,.*": ("Ranges in a large store", "1 member, 500 of 200,000 keys"),
+    r"get,.*keys=5000,.*past=0.*": ("Ranges of often changed keys", "1 member, 500 of 5,000 keys"),
+    r"get,.*keys=5000,.*past=1.*": ("Ranges at an old revision", "1 member, 500 of 5,000 keys"),
+    r"keys,.*keys=5000,.*past=0.*": ("Key lists", "1 member, 5,000 keys"),
+    r"keys,.*keys=5000,.*past=1.*": ("Key lists at an old revision", "1 member, 5,000 keys"),
+    r"queue,.*": ("The head of a queue", "1 member"),
+    r"queue-txn,.*": ("A queue in transactions", "1 member"),
+    r"lock,.*": ("Taking a lock", "1 member"),
+    r"snapshot,keys=50000,.*": ("Saving a snapshot", "1 member, 50,000 keys"),
+    r"hash,keys=50000,.*": ("Hashing the keys", "1 member, 50,000 keys"),
+    r"catch-up,.*span=(\d+).*": ("Watches that catch up", r"1 member, a span of \1"),
+    r"roles,.*": ("Reads under roles", "1 member"),
+}
+# The fixed loads in their order, each with the conditions under which it ran.
+FIXED = (
+    ("put,clients=1", ""),
+    ("put,clients=100", ""),
+    ("put,clients=100", "2 ms syncs"),
+    ("get", ""),
+    ("get,span=1000", ""),
+    (r"kubernetes,size=\d+", ""),
 )
+WORST_COUNT = 2
 COLOURS = ("#a0a0a0", "#0072b2")
 # Sizes in pixels.
-MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 235, 210, 140
+MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 260, 210, 140
 HEAD_HEIGHT, ROW_HEIGHT, BAR_HEIGHT = 60, 46, 16
 
 
 @dataclass
 class Row:
-    title: str
-    detail: str
+    load: str
+    conditions: str
     # The medians, by cluster and figure.
     medians: dict[str, dict[str, float]]
 
+    def ratio(self) -> float:
+        theirs, ours = (medians["operations_per_second"] for medians in self.medians.values())
+        return ours / theirs
+
+    def label(self) -> tuple[str, str]:
+        """The title and the detail."""
+        for pattern, (title, detail) in NAMES.items():
+            if match := re.fullmatch(pattern, self.load):
+                return match.expand(title), self.conditions or match.expand(detail)
+        raise SystemExit(f"the load `{self.load}` has no name: add one to NAMES in bench/draw.py")
+
 
 def parse(lines: Iterable[str]) -> list[Row]:
-    """One row for each of `LOADS` that was measured."""
-    measured = {}
+    """The rows of the chart."""
+    measured = []
     for number, line in enumerate(lines, 1):
         try:
             result = json.loads(line)
-            if not any(key in result for key in ("floor", "counted", "failover", "conditions")):
-                measured[result["load"]] = {
+            # A load at a given rate has no ratio of rates.
+            if not any(key in result for key in ("floor", "counted", "failover")) and "rate=" not in result["load"]:
+                medians = {
                     cluster["name"]: {key: float(cluster["figures"][key]["median"]) for key, _, _ in FIGURES}
                     for cluster in result["clusters"]
                 }
+                measured.append(Row(result["load"], result.get("conditions", ""), medians))
         except (KeyError, TypeError, ValueError) as error:
             raise SystemExit(f"line {number} is no result of `quorate bench -w json` on clusters that it started: {error!r}") from error
-    rows = [
-        Row(title, match.expand(detail), medians)
-        for pattern, title, detail in LOADS
-        for load, medians in measured.items()
-        if (match := re.fullmatch(pattern, load))
-    ]
-    if not rows or any(len(row.medians) != len(COLOURS) or list(row.medians) != list(rows[0].medians) for row in rows):
-        raise SystemExit("expected at least one of the chart's loads, each on the same two clusters in the same order")
-    for row in rows:
+    if not measured or any(len(row.medians) != len(COLOURS) or list(row.medians) != list(measured[0].medians) for row in measured):
+        raise SystemExit("expected at least one load, each on the same two clusters in the same order")
+    for row in measured:
         if not all(math.isfinite(value) and value > 0 for medians in row.medians.values() for value in medians.values()):
-            raise SystemExit(f"a figure of the load `{row.title}` is no positive number")
-    return rows
+            raise SystemExit(f"a figure of the load `{row.load}` is no positive number")
+    fixed = [row for pattern, conditions in FIXED for row in measured if re.fullmatch(pattern, row.load) and row.conditions == conditions]
+    worst = sorted((row for row in measured if row not in fixed), key=Row.ratio)[:WORST_COUNT]
+    return fixed + worst[::-1]
 
 
 def digits(value: float) -> str:
@@ -100,8 +131,9 @@ def draw(rows: list[Row]) -> Iterator[str]:
         yield f'<text x="{left}" y="{MARGIN + 30}" font-size="12" fill="#555">{direction}</text>'
     for place, row in enumerate(rows):
         top = HEAD_HEIGHT + place * ROW_HEIGHT
-        yield f'<text x="{MARGIN}" y="{top + 12}">{escape(row.title)}</text>'
-        yield f'<text x="{MARGIN}" y="{top + 28}" font-size="12" fill="#555">{escape(row.detail)}</text>'
+        title, detail = row.label()
+        yield f'<text x="{MARGIN}" y="{top + 12}">{escape(title)}</text>'
+        yield f'<text x="{MARGIN}" y="{top + 28}" font-size="12" fill="#555">{escape(detail)}</text>'
         for left, (key, _, _) in zip(lefts, FIGURES, strict=True):
             yield from bars(row, key, left, top)
     yield "</svg>"
