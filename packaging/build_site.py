@@ -57,7 +57,7 @@ def mend_links(page: Path, anchors: dict[Path, set[str]], source_url: str | None
         if url.scheme or url.netloc:
             return link[0]
         target = Path(os.path.normpath(page.parent / unquote(url.path))) if url.path else page
-        if target.is_relative_to(SITE) and not target.exists():
+        if target.is_relative_to(SITE) and not target.is_file():
             target = DOCS / target.relative_to(SITE)
         if target.is_relative_to(SITE):
             # The playground's script reads fragments of the form NAME=VALUE.
