@@ -25,8 +25,8 @@ assert(options.binary || options.address, "--binary or --address is needed");
 const steps = {
   async "every chapter of every lesson"() {
     const menu = await get("lessons");
-    assert.equal(menu.length, 11);
-    await open(`lesson=${menu[0][0]}`);
+    assert.equal(menu.length, 14);
+    await open("");
     for (const [name, title] of menu) {
       const { chapters, run } = await get(`lessons/${name}`);
       assert.equal(await text("#title"), title);
@@ -43,10 +43,12 @@ const steps = {
   },
 
   async "the book's page plays without a server"() {
-    await open("lesson=election", BOOK);
+    await open("", BOOK);
+    assert.equal(await text("#title"), "A write");
     for (const [name] of await get("lessons")) {
-      const { end, run } = await get(`lessons/${name}`);
+      const { end, run, section = "" } = await get(`lessons/${name}`);
       await open(`lesson=${name}&at=${end}`, BOOK);
+      assert.equal(await page.locator("#reading").getAttribute("href"), `../raft.html#${section}`);
       if (run) await compare(run);
     }
     assert.match(await text("#safety"), /✕ Linearizable reads/);
@@ -79,9 +81,11 @@ const steps = {
     await act("Cut", /nodes 2 and 3 is cut/);
     await act("Mend", /nodes 2 and 3 works/);
     await act("Add a node", /joint configuration/);
+    assert.deepEqual(await page.locator(".badge").allTextContents(), ["old and new", "old and new", "old and new", "new"]);
     await wait(300, /Both majorities/);
     await choose("Node 3: Follower, term 1");
     await act("Remove", /\{1, 2, 4\}/);
+    assert.deepEqual(await page.locator(".badge").allTextContents(), ["old and new", "old and new", "old", "old and new"]);
     await wait(200, /commits up to/);
     await act("Add", /\{1, 2, 3, 4\} \(§6/);
     await act("Crash the leader", /Node 1 crashes/);
@@ -96,7 +100,8 @@ const steps = {
   },
 
   async "an action turns a lesson into a run, and a bug breaks a property"() {
-    await open("lesson=figure-8&at=540");
+    const { end } = (await get("lessons/figure-8")).chapters[3];
+    await open(`lesson=figure-8&at=${end}`);
     await act("Crash the leader", /Node 1 crashes/);
     assert.equal(await text("#title"), "Free play");
     assert.equal(await focused(), "play", "after a click, Space plays");
@@ -104,7 +109,7 @@ const steps = {
     assert.equal(await text("#rule"), "“Write” needs a leader.");
     await page.evaluate(() => new Promise((resolve) => addEventListener("hashchange", () => resolve(), { once: true }) || history.back()));
     await idle();
-    assert.deepEqual([await text("#title"), await now()], ["Figure 8", 540]);
+    assert.deepEqual([await text("#title"), await now()], ["Figure 8: the write is lost", end]);
     await click("#new");
     await page.getByLabel("Nodes", { exact: true }).fill("7");
     await page.getByLabel("Deliberate bug").selectOption("forget-vote");
@@ -179,9 +184,51 @@ const steps = {
     }
   },
 
+  async "arrowheads point at the receiver"() {
+    await open("lesson=linearizable-read&at=625");
+    const messages = await page.locator(".message").all();
+    assert(messages.length > 0);
+    const centre = async (locator) => {
+      const { x, y, width, height } = await locator.boundingBox();
+      return [x + width / 2, y + height / 2];
+    };
+    for (const message of messages) {
+      const receiver = (await message.locator("title").textContent()).at(-1);
+      const [x, y] = await centre(page.locator(`[data-subject="node ${receiver}"] .body`));
+      const distance = async (part) => centre(message.locator(part)).then((it) => Math.hypot(it[0] - x, it[1] - y));
+      assert((await distance(".arrow")) < (await distance(".body")));
+    }
+  },
+
+  async "the page links to the demo's console"() {
+    await open("");
+    const link = await page.getByRole("link", { name: "Console" }).evaluate((it) => it.href);
+    const response = await fetch(link);
+    assert.deepEqual([response.status, new URL(response.url).pathname.slice(0, 3)], [200, "/ui"]);
+  },
+
+  async "a phone shows the text with its logs, and the buttons of what is tapped"() {
+    const phone = await browser.newPage({ viewport: PHONE, hasTouch: true, reducedMotion: "reduce" });
+    const span = async (selector) => phone.locator(selector).boundingBox().then(({ y, height }) => [y, y + height]);
+    const assertInSight = async (...selectors) => {
+      const edges = [0, ...(await Promise.all(selectors.map(span))).flat(), PHONE.height].map(Math.round);
+      assert.deepEqual(edges, edges.toSorted((one, other) => one - other), `${selectors} are in sight, and do not overlap`);
+    };
+    await phone.goto(`${address}#lesson=figure-8&at=0`);
+    await assertInSight("#narration", "#logs");
+    const node = '[data-subject="node 3"]';
+    await phone.locator(node).tap();
+    await assertInSight("#narration", node, "#actions");
+    assert.match(phone.url(), /lesson=figure-8/, "the tap has pressed no button of the sheet");
+    await phone.getByRole("button", { name: "Close" }).tap();
+    await phone.locator("#play").scrollIntoViewIfNeeded();
+    await assertInSight("#narration", "#play");
+    await phone.close();
+  },
+
   async "both themes and a phone"() {
-    await open("lesson=partition&at=440");
-    await choose("Node 3: Candidate, term 2");
+    await open("lesson=joint-consensus&at=300");
+    await choose("Node 3: Follower, term 1, old voter");
     await page.evaluate(axe.source);
     for (const [colorScheme, viewport] of [
       ["dark", PHONE],
@@ -244,7 +291,7 @@ async function compare(run = page.url().split("#")[1].replace(/&at=.*/, "")) {
   assert.deepEqual(actual, {
     time: base.at,
     nodes: nodes.map(([id, node]) => `Node ${id}: ${node.role}, term ${node.term}`),
-    logs: nodes.map(([, node]) => [String(node.commit), ...node.log.slice(node.compacted).map(entry(node))]),
+    logs: nodes.map(([, node]) => [String(node.commit), String(node.x ?? "–"), ...node.log.slice(node.compacted).map(entry(node))]),
     messages: (base.sent ?? []).map(([, from, to, place]) => `${texts[place].split(" ")[0]} from node ${from} to node ${to}`).sort(),
     cuts: base.cuts ?? [],
     problems: "",
@@ -254,12 +301,12 @@ async function compare(run = page.url().split("#")[1].replace(/&at=.*/, "")) {
 function shown() {
   return page.evaluate(() => {
     const all = (selector, root = document) => [...root.querySelectorAll(selector)];
-    const labels = (selector) => all(selector).map((it) => it.querySelector("title").textContent.replace("Non-voter", "Follower")).sort();
+    const labels = (selector) => all(selector).map((it) => it.querySelector("title").textContent.replace("Non-voter", "Follower").replace(/, \D+ voter$/, "")).sort();
     const entry = (it) => `${it.firstChild.textContent} ${it.lastChild.textContent.match(/x=\d+/) ?? ""} ${it.matches(".committed")}`;
     return {
       time: parseInt(all("#clock")[0].textContent),
       nodes: labels(".node"),
-      logs: all("#logs tbody tr").map((row) => [all(".commit", row)[0].textContent, ...all(".entry:not(.compacted)", row).map(entry)]),
+      logs: all("#logs tbody tr").map((row) => [...all(".commit, .value", row).map((it) => it.textContent), ...all(".entry:not(.compacted)", row).map(entry)]),
       messages: labels(".message"),
       cuts: all(".link.cut").map((it) => it.dataset.subject.split(" ")[1]).sort(),
       problems: all("#error, #verdict, .broken").map((it) => it.textContent).join(""),

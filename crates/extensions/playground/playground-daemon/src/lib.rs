@@ -43,5 +43,5 @@ impl DaemonExtension for Playground {
 fn start(endpoint: &str) -> io::Result<SocketAddr> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let port = if endpoint == DEFAULT_ENDPOINT { DEFAULT_PORT } else { 0 };
-    server::spawn(bind(port).or_else(|_| bind(0))?)
+    server::spawn(bind(port).or_else(|_| bind(0))?, &format!("http://{endpoint}/ui"))
 }

@@ -22,20 +22,25 @@ const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed `accept`, such as for a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// The status of a redirect, whose body is its target.
+const SEE_OTHER: u16 = 303;
+
 /// No inline code, no other origins, no framing, and no parsing of strings as markup.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// Serves `listener` until the process exits, and returns its address.
-pub(crate) fn spawn(listener: TcpListener) -> io::Result<SocketAddr> {
+/// Serves `listener` until the process exits, and returns its address. The page's link
+/// `/console` leads to the URL `console`.
+pub(crate) fn spawn(listener: TcpListener, console: &str) -> io::Result<SocketAddr> {
     let address = listener.local_addr()?;
     for listener in iter::repeat_n(Arc::new(listener), CONNECTIONS_MAX) {
+        let console = console.to_owned();
         thread::Builder::new().name("playground".to_owned()).spawn(move || {
             for stream in listener.incoming() {
                 match stream {
                     // An error concerns only this connection.
-                    Ok(stream) => drop(serve(&stream)),
+                    Ok(stream) => drop(serve(&stream, &console)),
                     Err(_) => thread::sleep(ACCEPT_PAUSE),
                 }
             }
@@ -44,19 +49,21 @@ pub(crate) fn spawn(listener: TcpListener) -> io::Result<SocketAddr> {
     Ok(address)
 }
 
-fn serve(mut stream: &TcpStream) -> io::Result<()> {
+fn serve(mut stream: &TcpStream, console: &str) -> io::Result<()> {
     let deadline = Instant::now() + REQUEST_WAIT_MAX;
     let mut received = Vec::new();
     let Response { status, content_type, body } = loop {
         read_more(stream, &mut received, deadline)?;
-        if let Some(response) = answer(&received) {
+        if let Some(response) = answer(&received, console) {
             break response;
         }
     };
+    let location =
+        if status == SEE_OTHER { format!("Location: {body}\r\n") } else { String::new() };
     let response = format!(
         "HTTP/1.1 {status} \r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\
          Content-Security-Policy: {CONTENT_POLICY}\r\nX-Content-Type-Options: nosniff\r\n\
-         Cache-Control: no-store\r\nConnection: close\r\n\r\n{body}",
+         Cache-Control: no-store\r\n{location}Connection: close\r\n\r\n{body}",
         body.len()
     );
     stream.set_write_timeout(Some(REQUEST_WAIT_MAX))?;
@@ -79,7 +86,7 @@ fn read_more(mut stream: &TcpStream, received: &mut Vec<u8>, deadline: Instant) 
 }
 
 /// The response to the bytes of a request; `None` while they are incomplete.
-fn answer(received: &[u8]) -> Option<Response> {
+fn answer(received: &[u8], console: &str) -> Option<Response> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let head_bytes = match request.parse(received.get(..HEAD_BYTES_MAX).unwrap_or(received)) {
@@ -97,7 +104,12 @@ fn answer(received: &[u8]) -> Option<Response> {
         return Some(Response::error(413, reason));
     };
     let body = received.get(head_bytes..head_bytes + length)?;
-    Some(respond(request.method?, request.path?, body))
+    Some(match (request.method?, request.path?) {
+        ("GET", "/console") => {
+            Response { status: SEE_OTHER, content_type: "text/plain", body: console.to_owned() }
+        }
+        (method, target) => respond(method, target, body),
+    })
 }
 
 #[cfg(test)]
@@ -106,7 +118,7 @@ mod tests {
 
     #[test]
     fn playground_refuses_long_requests_and_serves_beside_idle_connections() {
-        let address = spawn(TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
+        let address = spawn(TcpListener::bind("127.0.0.1:0").unwrap(), "/ui").unwrap();
         let connect = || TcpStream::connect(address).unwrap();
         let _idle: Vec<_> = (1..CONNECTIONS_MAX).map(|_| connect()).collect();
         let post = |bytes| {
@@ -115,6 +127,7 @@ mod tests {
         };
         for (request, status) in [
             ("GET / HTTP/1.1\r\n\r\n".to_owned(), 200),
+            ("GET /console HTTP/1.1\r\n\r\n".to_owned(), 303),
             ("\u{1}\r\n\r\n".to_owned(), 400),
             (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX)), 431),
             (post(BODY_BYTES_MAX), 400),
@@ -124,6 +137,7 @@ mod tests {
             stream.write_all(request.as_bytes()).unwrap();
             let response = io::read_to_string(stream).unwrap();
             assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
+            assert_eq!(response.contains("\r\nLocation: /ui\r\n"), status == 303);
         }
     }
 }

@@ -17,6 +17,7 @@ const FRAME_MS_MAX = 100;
 const FREE_PLAY =
   "Write, crash a node, cut a link or drop a message, and try to break a safety property. " +
   "Rewind to try something else. The address of this page replays your run. New to Raft? Choose a lesson above.";
+const FREE_PLAY_HASH = "nodes=5";
 
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 const menu = /** @type {HTMLSelectElement} */ (document.getElementById("menu"));
@@ -25,6 +26,8 @@ const setup = /** @type {HTMLDialogElement} */ (document.getElementById("setup")
 /** @type {Session | undefined} */
 let session;
 let selection = "";
+/** The subject under the pointer when it was last pressed. */
+let pressed = "";
 /** The reason why a button did nothing. It stands in for the sentence `over`, while that lasts. */
 let refusal = { text: "", over: "" };
 let isPlaying = false;
@@ -134,7 +137,7 @@ function togglePlaying() {
 
 /** Plays the next chapter. With reduced motion, it shows that chapter's end. */
 function nextChapter() {
-  if (session.isOver) return navigate(lessonHash(menu.options[menu.selectedIndex + 1]?.value ?? ""));
+  if (session.isOver) return navigate(lessonHash((menu.options[menu.selectedIndex + 1] ?? menu.options[0]).value));
   const end = session.chapters.find(({ end }) => end > session.time).end;
   if (reducedMotion.matches) return pauseAfter(() => session.seek(end));
   if (isPlaying) session.seek(end);
@@ -143,16 +146,28 @@ function nextChapter() {
 
 /** @param {string} name */
 function lessonHash(name) {
-  return name && `lesson=${name}`;
+  return name ? `lesson=${name}` : FREE_PLAY_HASH;
 }
 
 /** @param {Event} event */
-function select(event) {
-  const subject = /** @type {Element} */ (event.target).closest("[data-subject]");
-  selection = subject?.getAttribute("data-subject") ?? "";
+function subjectOf(event) {
+  return /** @type {Element} */ (event.target).closest("[data-subject]")?.getAttribute("data-subject") ?? "";
+}
+
+/** @param {string} subject */
+function select(subject) {
+  selection = subject;
   // The message would be gone before its details are read.
   if (selection.startsWith("message")) pauseAfter(() => {});
   draw();
+}
+
+/** On a narrow screen the details are a sheet at the bottom, which must not cover their subject. */
+function revealSelection() {
+  const subject = byId("ring").querySelector(".selected");
+  const sheet = byId("inspector");
+  if (!subject || getComputedStyle(sheet).position !== "fixed") return;
+  scrollBy(0, Math.max(subject.getBoundingClientRect().bottom - sheet.getBoundingClientRect().top, 0));
 }
 
 /** @param {MouseEvent} event */
@@ -188,9 +203,11 @@ async function openFile(file) {
 function onKey(event) {
   const target = /** @type {Element} */ (event.target);
   if (event.altKey || event.ctrlKey || event.metaKey || target.closest("input, select, dialog, #logs")) return;
-  const subject = target.closest("[data-subject]")?.getAttribute("data-subject");
-  if (subject && (event.key === "Enter" || (event.key === " " && subject !== selection))) select(event);
-  else if (event.key === " " && !target.closest("button")) togglePlaying();
+  const subject = subjectOf(event);
+  if (subject && (event.key === "Enter" || (event.key === " " && subject !== selection))) {
+    select(subject);
+    revealSelection();
+  } else if (event.key === " " && !target.closest("button")) togglePlaying();
   else if (event.key === "ArrowRight") pauseAfter(() => session.stepForward());
   else if (event.key === "ArrowLeft") pauseAfter(() => session.stepBack());
   else return;
@@ -214,6 +231,7 @@ function draw() {
   setText(byId("title"), session.title ?? "Free play");
   setText(byId("progress"), chapter < 0 ? `seed ${query.get("seed")}${bug}` : `${chapter + 1} of ${chapters.length}`);
   setText(byId("narration"), chapters[chapter]?.text ?? FREE_PLAY);
+  assign(byId("reading"), { href: `../raft.html#${session.section ?? ""}` });
   byId("chapters").hidden = chapter < 0;
   const isLast = [-1, menu.options.length - 1].includes(menu.selectedIndex);
   const onward = isLast ? menu.options[0].text : "Next lesson";
@@ -253,10 +271,18 @@ byId("time").addEventListener("input", () => {
   setPlaying(false);
 });
 byId("time").addEventListener("change", () => pauseAfter(() => {}));
-// A message moves on between the press and the release.
-byId("ring").addEventListener("pointerdown", select);
-// A screen reader's click comes without a pointer.
-byId("ring").addEventListener("click", (event) => event.detail || select(event));
+byId("ring").addEventListener("pointerdown", (event) => {
+  // A message moves on between the press and the release.
+  pressed = subjectOf(event);
+  // A finger may be about to scroll, and its tap would land on a sheet that opened under it.
+  if (event.pointerType !== "touch") select(pressed);
+});
+byId("ring").addEventListener("click", (event) => {
+  // A screen reader's click comes without a pointer.
+  select(event.detail ? pressed : subjectOf(event));
+  revealSelection();
+});
+byId("close").addEventListener("click", () => select(""));
 byId("tools").addEventListener("click", act);
 byId("actions").addEventListener("click", act);
 menu.addEventListener("change", () => navigate(lessonHash(menu.value)));

@@ -11,12 +11,12 @@ const TERM_COLOURS = 6;
 /** @param {State} state */
 export function drawLogs(state) {
   const nodes = sortedNodes(state);
-  const content = nodes.map((node) => [node.id, node.role, node.commit, node.compacted, node.unsynced, node.log]);
+  const content = nodes.map((node) => [node.id, node.role, node.commit, node.x, node.compacted, node.unsynced, node.log]);
   const panel = byId("logs");
   const wasAtEnd = panel.scrollLeft + panel.clientWidth >= panel.scrollWidth - 2;
   const hasChanged = fill(panel, content, () => {
     const length = Math.max(COLUMNS_MIN, ...nodes.map((node) => node.log.length));
-    const headings = ["node", "commit", ...Array.from({ length }, (_, place) => String(place + 1))];
+    const headings = ["node", "commit", "x", ...Array.from({ length }, (_, place) => String(place + 1))];
     const head = html("tr", {}, ...headings.map((text) => html("th", { scope: "col" }, text)));
     return [html("table", {}, html("thead", {}, head), html("tbody", {}, ...nodes.map((node) => logRow(node, length))))];
   });
@@ -39,8 +39,9 @@ function logRow(node, length) {
   const cells = node.log.slice(node.compacted).map((entry, place) => entryCell(node, entry, node.compacted + place + 1));
   if (node.compacted) cells.unshift(html("td", { class: "entry compacted", colspan: node.compacted }, "snapshot"));
   for (let index = node.log.length; index < length; index++) cells.push(html("td", { class: "slot" }));
-  const name = html("th", { scope: "row", class: node.role.toLowerCase() }, `Node ${node.id}`);
-  return html("tr", {}, name, html("td", { class: "commit" }, String(node.commit)), ...cells);
+  const name = html("th", { scope: "row", class: node.role.toLowerCase() }, String(node.id));
+  const commit = html("td", { class: "commit" }, String(node.commit));
+  return html("tr", {}, name, commit, html("td", { class: "value" }, String(node.x ?? "–")), ...cells);
 }
 
 /**

@@ -16,6 +16,19 @@ const KINDS = {
   TimeoutNow: ["vote", "!", "Asks the receiver to campaign at once (thesis §3.10)."],
 };
 
+/** A sample of each look, and its name in the legend. */
+export const LEGEND = [
+  ["AppendEntries t1 terms=[1 1]", "append of 2 entries"],
+  ["Heartbeat t1", "heartbeat"],
+  ["RequestVote t1", "vote request"],
+  ["AppendEntriesReply t1", "reply: yes"],
+  ["AppendEntriesReply t1 rejected=1", "reply: no"],
+  ["PreVote t1", "pre-vote"],
+  ["TimeoutNow t1", "take over"],
+  ["ReadIndex t1", "read"],
+  ["Snapshot t1", "snapshot"],
+];
+
 /** @type {Record<string, string>} */
 const FIELD_NAMES = {
   last: "last entry",

@@ -42,6 +42,7 @@ export function drawDetails(timeline, state, selected, mayAct) {
   setText(byId("about"), about);
   fill(byId("fields"), fields, () => fields.map(([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value))));
   drawOffers("actions", offers, mayAct);
+  byId("inspector").classList.toggle("open", offers.length > 0);
 
   const leader = leaderOf(state);
   const voters = votersOf(leader);

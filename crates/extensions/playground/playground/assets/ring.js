@@ -1,7 +1,7 @@
 // Draws the nodes in a circle, with their links and the messages in flight.
 
-import { assign, byId, setText, svg } from "./dom.js";
-import { parseMessage } from "./messages.js";
+import { assign, byId, html, setText, svg } from "./dom.js";
+import { LEGEND, parseMessage } from "./messages.js";
 import { leaderOf, linkName, progressOf, sortedNodes } from "./timeline.js";
 
 /** @import { Message, RaftNode, State, Step } from "./timeline.js" */
@@ -20,6 +20,7 @@ const linkLayer = svg("g");
 const nodeLayer = svg("g");
 const messageLayer = svg("g");
 byId("ring").append(linkLayer, nodeLayer, messageLayer);
+byId("legend").append(...LEGEND.map(([sample, name]) => createLegendItem(sample, name)));
 
 /**
  * Each element's `data-subject` is what a click selects: `node 1`, `link 1-2` or `message 7`.
@@ -49,12 +50,17 @@ export function drawRing(state, time, selected, next) {
     const { x, y } = places.get(node.id);
     const isOutside = node.role === "Follower" && !(voters ?? node.voters).includes(String(node.id));
     const label = isOutside ? "Non-voter" : node.role;
-    const [, timer, , , term, role, title] = element.children;
+    const side = jointSide(node.id, voters ?? node.voters);
+    const [, timer, , , term, role, badge, title] = element.children;
     const left = node.timer ? (node.timer[1] - time) / (node.timer[1] - node.timer[0]) : 0;
     assign(timer, { "stroke-dasharray": `${Math.max(left, 0).toFixed(3)} 1` });
-    setText(title, `Node ${node.id}: ${label}, term ${node.term}`);
+    setText(title, `Node ${node.id}: ${label}, term ${node.term}${side && `, ${side} voter`}`);
     setText(term, `term ${node.term}`);
     setText(assign(role, { y: y < 230 ? -61 : 62 }), label);
+    assign(badge, { class: `badge ${side.replaceAll(" ", "-") || "none"}`, transform: `translate(0 ${y < 230 ? 40 : -40})` });
+    const width = 18 + 9 * side.length;
+    assign(badge.children[0], { x: -width / 2, width });
+    setText(badge.children[1], side);
     assign(element, {
       class: `node ${isOutside ? "outside" : node.role.toLowerCase()} ${mark(element)}`,
       transform: `translate(${x} ${y})`,
@@ -76,6 +82,17 @@ export function drawRing(state, time, selected, next) {
     });
     element.classList.toggle("selected", Boolean(mark(element)));
   });
+}
+
+/**
+ * The sets of a joint configuration that a node votes in; empty if the configuration is not joint.
+ * @param {number} id
+ * @param {string} [voters]
+ */
+function jointSide(id, voters = "") {
+  const [incoming, outgoing] = voters.split("/").map((set) => set.split(",").includes(String(id)));
+  if (outgoing === undefined) return "";
+  return [outgoing && "old", incoming && "new"].filter(Boolean).join(" and ");
 }
 
 /**
@@ -147,20 +164,42 @@ function createNode(node) {
     svg("text", { class: "name", y: -10 }, String(node.id)),
     svg("text", { class: "term", y: 13 }),
     svg("text", { class: "role" }),
+    svg("g", {}, svg("rect", { y: -11, height: 22, rx: 11 }), svg("text")),
     svg("title"),
   );
 }
 
 /** @param {Message} message */
 function createMessage(message) {
-  const { name, classes, radius, mark } = parseMessage(message.text);
+  const { name, classes } = parseMessage(message.text);
   return svg(
     "g",
-    { class: `message ${classes}`, role: "button", tabindex: 0 },
+    { class: `message glyph ${classes}`, role: "button", tabindex: 0 },
     svg("circle", { class: "target", r: 17 }),
-    svg("path", { class: "tail", d: `M0 ${-radius * 0.8}L${-radius * 2.6} 0L0 ${radius * 0.8}` }),
-    svg("circle", { class: "body", r: radius }),
-    svg("text", {}, mark),
+    ...createGlyph(message.text),
     svg("title", {}, `${name} from node ${message.from} to node ${message.to}`),
   );
+}
+
+/**
+ * The shapes of a message that flies to the right, with its arrowhead in front.
+ * @param {string} text
+ */
+function createGlyph(text) {
+  const { radius, mark } = parseMessage(text);
+  const wing = 2 + radius / 2;
+  return [
+    svg("path", { class: "arrow", d: `M0 -1.5H${radius + 4}V${-wing}L${radius + 4 + 1.5 * wing} 0L${radius + 4} ${wing}V1.5H0Z` }),
+    svg("circle", { class: "body", r: radius }),
+    svg("text", {}, mark),
+  ];
+}
+
+/**
+ * @param {string} sample The text of a message.
+ * @param {string} name
+ */
+function createLegendItem(sample, name) {
+  const attributes = { class: `glyph ${parseMessage(sample).classes}`, viewBox: "-14 -14 44 28", "aria-hidden": "true" };
+  return html("li", {}, svg("svg", attributes, ...createGlyph(sample)), name);
 }

@@ -7,6 +7,7 @@ import { Timeline } from "./timeline.js";
 
 /** A live run is fetched this far ahead, whenever less than half of that is left. */
 const AHEAD_MS = 1000;
+const FIRST_LESSON = "write";
 
 export class Session {
   /**
@@ -19,13 +20,14 @@ export class Session {
     this.run = trace.run;
     this.lesson = lesson;
     this.title = trace.title;
+    this.section = trace.section;
     /** Empty in free play. */
     this.chapters = trace.chapters ?? [];
     this.time = trace.base.at;
   }
 
   /**
-   * Opens what an address names after its `#`.
+   * Opens what an address names after its `#`. An empty address leads to the first lesson.
    * @param {string} hash
    */
   static async open(hash) {
@@ -33,7 +35,7 @@ export class Session {
     const at = query.get("at") ?? "0";
     if (!/^\d{1,9}$/.test(at)) throw new Error(`at must be a number of milliseconds, not \`${at}\``);
     query.delete("at");
-    const lesson = query.get("lesson") ?? (isLive || query.size ? undefined : "election");
+    const lesson = query.get("lesson") ?? ((isLive ? hash : query.size) ? undefined : FIRST_LESSON);
     if (lesson !== undefined && query.size > 1) throw new Error("a lesson takes no setting but `at`");
     const trace = await (lesson !== undefined ? fetchLesson(lesson) : fetchRun(String(query), 0, Number(at) + AHEAD_MS));
     const session = new Session(trace, lesson);

@@ -10,7 +10,7 @@
  * @property {number} commit
  * @property {number} compacted
  * @property {number} unsynced The number of entries at the log's end that are not durable.
- * @property {number} [x]
+ * @property {number | null} x
  * @property {string} [voters] Ids with commas; in a joint configuration, `new/old`.
  * @property {string[]} log From index 1 on, each as `term:content`.
  * @property {number[][]} peers A leader's peers: id, match index, next index.
@@ -50,6 +50,7 @@
  * @property {string} [limit]
  * @property {string} [run]
  * @property {string} [title]
+ * @property {string} [section] The anchor of a lesson's section in the book's course.
  * @property {{text: string, end: number}[]} [chapters]
  *
  * @typedef {object} State

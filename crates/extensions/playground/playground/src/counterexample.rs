@@ -61,7 +61,8 @@ pub(crate) fn replay(script: &str) -> Result<(World, Bug), String> {
         return Err("bound G has a witness, which the playground does not draw".to_owned());
     }
     let bug = flag(" --bug ").map_or(Ok(Bug::None), Bug::parse)?;
-    let world = World::new(Setup { nodes: 3, seed: 0, batch: 2, bug }, Clock::Stopped);
+    let setup = Setup { nodes: 3, seed: 0, batch: 2, pre_vote: true, bug };
+    let world = World::new(setup, Clock::Stopped);
     let mut replay = Replay { world, snapshots: BTreeMap::new() };
     replay.world.begin_trace();
     for (done, (number, command)) in commands.enumerate() {

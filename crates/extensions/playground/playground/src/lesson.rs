@@ -1,16 +1,22 @@
 //! The lessons. Each is a golden script in `lessons/`, whose comments are its narration.
 //!
-//! The first paragraph is the title. The first block prepares the cluster, and is not shown. Every
-//! later block is a chapter. Its expected output lists the events and the nodes' states, so a test
-//! fails if the core no longer does what the narration says.
+//! The first paragraph has the title, and the section of the book that explains the lesson. The
+//! first block prepares the cluster, and is not shown. Every later block is a chapter. Its expected
+//! output lists the events and the nodes' states, so a test fails if the core no longer does what
+//! the narration says.
 //!
 //! Commands:
 //! - `cluster SETTING=VALUE...` starts a run.
 //! - Any action of a run, such as `crash 1`, happens one millisecond later. `drop` and `delay` take
 //!   `from=ID` and `to=ID`, and apply to all such messages in flight.
 //! - `run MS` lets time pass. So does `until CONDITION`, which fails if the condition does not come
-//!   true: `leader ID`, `candidate ID`, `precandidate ID`, `follower ID`, `commit ID INDEX`,
-//!   `last ID TERM INDEX`, `match LEADER ID INDEX`, `flying NAME`, or `quiet` for an empty network.
+//!   true.
+//! - `expect CONDITION` fails unless the condition holds now. It states a claim of the narration,
+//!   which then survives a rewrite of the expected output.
+//!
+//! Conditions: `leader ID`, `candidate ID`, `precandidate ID`, `follower ID`, `term ID TERM`,
+//! `vote ID CANDIDATE`, `commit ID INDEX`, `last ID TERM INDEX`, `x ID VALUE`,
+//! `match LEADER ID INDEX`, `flying NAME`, `quiet` for an empty network, and `not CONDITION`.
 
 use quorate_raft::{Index, Role, View};
 use serde_json::{Map, Value, json};
@@ -32,17 +38,20 @@ macro_rules! lessons {
     };
 }
 
-/// In the order of the page's menu.
-pub(crate) const LESSONS: [Lesson; 10] = lessons![
+/// In the order of the page's menu. Those before `pre-vote` hold no pre-votes.
+pub(crate) const LESSONS: [Lesson; 13] = lessons![
+    "write",
     "election",
     "split-vote",
+    "stale-log",
     "log-repair",
     "partition",
     "figure-8",
-    "snapshot",
-    "joint-consensus",
+    "figure-8-commit",
     "pre-vote",
     "linearizable-read",
+    "snapshot",
+    "joint-consensus",
     "pipelining",
 ];
 
@@ -55,6 +64,11 @@ pub(crate) struct Lesson {
 impl Lesson {
     pub(crate) fn title(self) -> &'static str {
         self.script.lines().next().unwrap_or_default().trim_start_matches("# ")
+    }
+
+    /// The anchor of its section in `docs/book/raft.md`.
+    pub(crate) fn section(self) -> &'static str {
+        self.script.lines().nth(1).unwrap_or_default().trim_start_matches("# Section: ")
     }
 
     /// Plays the lesson. Returns its trace with the title, the chapters and the run's text.
@@ -75,6 +89,7 @@ impl Lesson {
         let Player { run, world } = player;
         let mut trace = world.trace.unwrap_or_default().finish(world.now_ms, world.violation);
         put(&mut trace, "title", self.title());
+        put(&mut trace, "section", self.section());
         put(&mut trace, "chapters", chapters);
         put(&mut trace, "run", run.to_string());
         Ok(trace)
@@ -114,6 +129,11 @@ impl Player {
                     self.wait(1);
                 }
             }
+            ["expect", ref condition @ ..] => {
+                if !self.holds(condition)? {
+                    return Err(format!("{} fails at {} ms", quoted(line), self.world.now_ms));
+                }
+            }
             [verb @ ("drop" | "delay"), ref ends @ ..] => {
                 self.wait(1);
                 for id in self.messages(ends)? {
@@ -151,17 +171,29 @@ impl Player {
     }
 
     fn holds(&self, condition: &[&str]) -> Result<bool, String> {
-        let number = |word| run::number("an index or a term", word, 0, u64::MAX);
+        let number = |word| run::number("an index, a term or a value", word, 0, u64::MAX);
         let at = |id, holds: &dyn Fn(View<'_>) -> bool| {
             Ok(self.world.node(run::node(id)?).and_then(Node::view).is_some_and(holds))
         };
         match *condition {
+            ["not", ref condition @ ..] => Ok(!self.holds(condition)?),
             ["quiet"] => Ok(self.world.flying.is_empty()),
             ["flying", name] => Ok(self.world.flying.iter().any(|it| it.packet.name() == name)),
             ["leader", id] => at(id, &|view| view.role == Role::Leader),
             ["candidate", id] => at(id, &|view| view.role == Role::Candidate),
             ["precandidate", id] => at(id, &|view| view.role == Role::PreCandidate),
             ["follower", id] => at(id, &|view| view.role == Role::Follower),
+            ["term", id, term] => {
+                let term = number(term)?;
+                at(id, &|view| view.term.0 == term)
+            }
+            ["vote", id, candidate] => {
+                let candidate = run::node(candidate)?;
+                at(id, &|view| view.vote == Some(candidate))
+            }
+            ["x", id, value] => {
+                Ok(self.world.node(run::node(id)?).and_then(Node::value) == Some(number(value)?))
+            }
             ["commit", id, index] => {
                 let index = Index(number(index)?);
                 at(id, &|view| view.commit >= index)

@@ -143,6 +143,11 @@ impl Node {
         self.core().map(Core::view)
     }
 
+    /// The value of `x`; `None` while the node is down.
+    pub(crate) fn value(&self) -> Option<u64> {
+        self.view().map(|view| register(prefix(&self.log, view.emitted)))
+    }
+
     /// The term, the vote and the last compacted index on its disk.
     pub(crate) fn stored(&self) -> (HardState, Index) {
         (self.disk.hard_state, self.disk.compacted)
@@ -226,6 +231,9 @@ impl Node {
         };
         let now = self.now(now_ms);
         outcome.verdict = self.drive(&mut process, now, input, &mut outcome);
+        if !self.setup.pre_vote && process.core.view().role == Role::PreCandidate {
+            self.grant_own_pre_vote(&mut process, now, &mut outcome);
+        }
         while self.clock == Clock::Running && !process.writes.is_empty() {
             self.drive(&mut process, now, Input::Synced, &mut outcome);
         }
@@ -280,6 +288,21 @@ impl Node {
         let due_ms = self.deadline_ms().filter(|_| follows);
         if due_ms != self.timer.map(|(_, due_ms)| due_ms) {
             self.timer = due_ms.map(|due_ms| (now_ms, due_ms));
+        }
+    }
+
+    /// Answers the core's pre-vote in place of its peers, since the core cannot be told to hold
+    /// none. That is safe, because a granted pre-vote promises nothing.
+    fn grant_own_pre_vote(&mut self, process: &mut Process, now: Mono, outcome: &mut Outcome) {
+        let is_pre_vote =
+            |packet: &Packet| matches!(packet.message, Message::RequestVote { pre_vote: true, .. });
+        process.outbox.retain(|(_, packet)| !is_pre_vote(packet));
+        let requests: Vec<_> = outcome.made.extract_if(.., |packet| is_pre_vote(packet)).collect();
+        for Packet { from, to, message, state } in requests {
+            let message =
+                Message::RequestVoteReply { term: message.term(), pre_vote: true, granted: true };
+            let reply = Packet { from: to, to: from, message, state };
+            self.drive(process, now, Input::Receive(&reply), outcome);
         }
     }
 

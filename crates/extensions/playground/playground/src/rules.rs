@@ -81,10 +81,9 @@ impl Step<'_> {
         Some(match input {
             Input::Wake => return self.wake(),
             Input::Receive(packet) => self.receive(packet),
-            Input::Write(value) => event!(
-                "Leader {id} appends x={value} at index {index}, and replicates it without waiting \
-                 for earlier entries (§5.3)."
-            ),
+            Input::Write(value) => {
+                event!("Leader {id} appends x={value} at index {index}, and replicates it (§5.3).")
+            }
             Input::Read(read) => self.read(read),
             Input::Change(_) if self.outcome.verdict == Verdict::Stale => {
                 event!("These are the voters already.")
@@ -132,6 +131,10 @@ impl Step<'_> {
                 "Node {id}'s election timer expires: it stays in term {term}, and asks whether it \
                  could win term {} (thesis §9.6).",
                 term.next()
+            ),
+            Role::Candidate if term > self.before.term => event!(
+                "Node {id}'s election timer expires: it begins term {term}, votes for itself, and \
+                 asks for votes (§5.2)."
             ),
             Role::Follower if self.before.role == Role::Leader => event!("Node {id} steps down."),
             Role::Follower if self.before.leader != self.after.leader || self.made("PreVote") => {

@@ -29,12 +29,14 @@ pub(crate) struct Setup {
     pub(crate) seed: u64,
     /// The most entries in one `AppendEntries`.
     pub(crate) batch: u64,
+    /// Without it, a timeout begins a new term at once, as in the paper.
+    pub(crate) pre_vote: bool,
     pub(crate) bug: Bug,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { nodes: 5, seed: 1, batch: BATCH_MAX, bug: Bug::None }
+        Self { nodes: 5, seed: 1, batch: BATCH_MAX, pre_vote: true, bug: Bug::None }
     }
 }
 
@@ -45,6 +47,7 @@ impl Setup {
             "nodes" => self.nodes = number(name, value, NODES_MIN, NODES_MAX)?,
             "seed" => self.seed = number(name, value, 0, u64::MAX)?,
             "batch" => self.batch = number(name, value, 1, BATCH_MAX)?,
+            "prevote" => self.pre_vote = number(name, value, 0, 1)? == 1,
             "bug" => self.bug = Bug::parse(value)?,
             _ => return Err(format!("unknown setting {}", quoted(name))),
         }
@@ -213,10 +216,13 @@ impl Run {
 
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Setup { nodes, seed, batch, bug } = self.setup;
+        let Setup { nodes, seed, batch, pre_vote, bug } = self.setup;
         write!(f, "nodes={nodes}&seed={seed}")?;
         if batch != BATCH_MAX {
             write!(f, "&batch={batch}")?;
+        }
+        if !pre_vote {
+            f.write_str("&prevote=0")?;
         }
         if bug != Bug::None {
             write!(f, "&bug={bug}")?;

@@ -9,7 +9,7 @@ use quorate_raft::{NodeId, Role};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    entry::{Entry, prefix, register, voters_text},
+    entry::{Entry, voters_text},
     node::Node,
     packet::Flight,
     rules::Note,
@@ -172,6 +172,7 @@ fn fields(node: &Node) -> Vec<(&'static str, Value)> {
             ("commit", stored.commit.max(compacted).0.into()),
             ("compacted", compacted.0.into()),
             ("unsynced", 0.into()),
+            ("x", Value::Null),
             ("peers", json!([])),
             timer,
         ];
@@ -192,7 +193,7 @@ fn fields(node: &Node) -> Vec<(&'static str, Value)> {
         ("compacted", view.compacted.index.0.into()),
         ("unsynced", view.last.index.0.saturating_sub(view.durable.0).into()),
         ("voters", voters_text(view.membership).into()),
-        ("x", register(prefix(&node.log, view.emitted)).into()),
+        ("x", node.value().into()),
         ("peers", peers.collect()),
         timer,
     ]

@@ -4,9 +4,13 @@
 use serde_json::{Value, json};
 
 use super::path;
-use crate::routes::{FILES, menu, recording};
+use crate::{
+    lesson::LESSONS,
+    routes::{FILES, menu, recording},
+};
 
 const PAGE: &str = "../../../../docs/book/playground/lessons.html";
+const COURSE: &str = "../../../../docs/book/raft.md";
 const PAGE_BYTES_MAX: usize = 300_000;
 
 #[test]
@@ -20,6 +24,17 @@ fn page_of_the_book_is_current() {
         std::fs::read_to_string(path(PAGE)).unwrap() == page,
         "run UPDATE_GOLDENFILES=1 cargo test -p quorate-playground"
     );
+}
+
+#[test]
+fn lessons_and_their_sections_link_to_each_other() {
+    let course = std::fs::read_to_string(path(COURSE)).unwrap();
+    let anchor = |section: &str| section.lines().next().unwrap().to_lowercase().replace(' ', "-");
+    for lesson in LESSONS {
+        let section = course.split("\n## ").find(|section| anchor(section) == lesson.section());
+        let link = format!("(playground/lessons.html#lesson={})", lesson.name);
+        assert!(section.is_some_and(|section| section.contains(&link)), "{}", lesson.name);
+    }
 }
 
 fn page() -> String {

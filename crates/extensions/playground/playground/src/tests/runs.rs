@@ -63,7 +63,8 @@ fn random_actions_break_nothing_and_replay_from_their_text() {
     for seed in 0..cases(5, 20) {
         let mut random = SplitMix64::mixed(seed);
         let nodes = random.between(NODES_MIN, NODES_MAX);
-        let setup = Setup { nodes, seed, batch: random.between(1, 8), ..Setup::default() };
+        let batch = random.between(1, 8);
+        let setup = Setup { nodes, seed, batch, pre_vote: seed % 3 != 2, ..Setup::default() };
         let mut run = Run { setup, actions: Vec::new() };
         let mut world = World::timed(setup);
         let mut act = |world: &mut World, action: Action| {
@@ -127,6 +128,14 @@ fn vote_for_a_stale_log_breaks_leader_completeness() {
 }
 
 #[test]
+fn cut_off_node_deposes_the_leader_only_without_pre_vote() {
+    let run = "/run?nodes=3&do=1.timeout.1_200.isolate.3_700.heal&until=900";
+    let is_deposed = |run: &str| get(run)["texts"].to_string().contains("and steps down (§5.1)");
+    assert!(!is_deposed(run));
+    assert!(is_deposed(&format!("{run}&prevote=0")));
+}
+
+#[test]
 fn action_on_a_missing_node_says_so() {
     for action in ["crash.6", "isolate.6", "cut.1.6", "mend.1.6", "mend.6.1"] {
         let trace = get(&format!("/run?do=1.{action}&until=1"));
@@ -150,6 +159,7 @@ fn bad_or_large_run_is_refused() {
         ("nodes=2", "nodes must be a number from 3 to 7, not `2`"),
         ("nodes=8", "nodes must be a number from 3 to 7, not `8`"),
         ("seed=-1", "seed must be a number"),
+        ("prevote=no", "prevote must be a number from 0 to 1"),
         ("colour=red", "unknown setting `colour`"),
         ("bug=moth", "unknown bug `moth`"),
         ("do=5.crash.8", "a node must be a number from 1 to 7"),
