@@ -58,7 +58,7 @@ export function drawRing(state, time, selected, next) {
     setText(term, `term ${node.term}`);
     setText(assign(role, { y: y < 230 ? -61 : 62 }), label);
     assign(badge, { class: `badge ${side.replaceAll(" ", "-") || "none"}`, transform: `translate(0 ${y < 230 ? 40 : -40})` });
-    const width = 18 + 9 * side.length;
+    const width = 24 + 9 * side.length;
     assign(badge.children[0], { x: -width / 2, width });
     setText(badge.children[1], side);
     assign(element, {
@@ -187,9 +187,10 @@ function createMessage(message) {
  */
 function createGlyph(text) {
   const { radius, mark } = parseMessage(text);
-  const wing = 2 + radius / 2;
+  const wing = 1 + radius / 2;
+  const neck = radius + 6;
   return [
-    svg("path", { class: "arrow", d: `M0 -1.5H${radius + 4}V${-wing}L${radius + 4 + 1.5 * wing} 0L${radius + 4} ${wing}V1.5H0Z` }),
+    svg("path", { class: "arrow", d: `M0 -1.5H${neck}L${neck - 3} ${-wing}L${neck + 2 * wing} 0L${neck - 3} ${wing}L${neck} 1.5H0Z` }),
     svg("circle", { class: "body", r: radius }),
     svg("text", {}, mark),
   ];
@@ -200,6 +201,6 @@ function createGlyph(text) {
  * @param {string} name
  */
 function createLegendItem(sample, name) {
-  const attributes = { class: `glyph ${parseMessage(sample).classes}`, viewBox: "-14 -14 44 28", "aria-hidden": "true" };
+  const attributes = { class: `glyph ${parseMessage(sample).classes}`, viewBox: "-14 -14 47 28", "aria-hidden": "true" };
   return html("li", {}, svg("svg", attributes, ...createGlyph(sample)), name);
 }
