@@ -2,13 +2,14 @@
 //
 // usage: npm install --no-save gifenc@1 pngjs@7 && node film.mjs
 
+import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import gifenc from "gifenc";
 import { PNG } from "pngjs";
 import { launch } from "./tab.mjs";
 
 const FOLDER = new URL("../../docs/book/playground/", import.meta.url);
-const VIEWPORT = { width: 960, height: 705 };
+const VIEWPORT = { width: 960, height: 800 };
 const COLOURS = 63;
 const FRAME_MS = 110;
 /** The simulated time between frames, with messages in flight and without. */
@@ -18,9 +19,10 @@ const browser = await launch();
 const page = await browser.newPage({ viewport: VIEWPORT });
 await page.goto(`${FOLDER}lessons.html#lesson=election&at=100`);
 await page.locator(".node").first().waitFor();
-await page.addStyleTag({ content: "#inspector { display: none } #ring { height: 385px; min-height: 0 !important } #rule, #event-panel { display: none }" });
+await page.addStyleTag({ content: "#inspector { display: none } #ring { height: 385px; min-height: 0 !important } #rule, #event-panel { display: none } #narration { min-height: 4.35em }" });
 const { y, height } = await page.locator("main").boundingBox();
 const clip = { x: 0, y: y - 8, width: VIEWPORT.width, height: Math.round(height) + 16 };
+assert(clip.y + clip.height <= VIEWPORT.height, "the frames would be cut short, which breaks the GIF: raise VIEWPORT");
 
 /** Runs in the browser. Returns whether the lesson goes on. */
 function advance({ busy, idle }) {
