@@ -54,7 +54,8 @@ def mend_links(page: Path, anchors: dict[Path, set[str]], source_url: str | None
 
     def mend(link: re.Match[str]) -> str:
         url = urlsplit(html.unescape(link[2]))
-        if url.scheme or url.netloc:
+        # The recorded playground hides the links that only its server answers.
+        if url.scheme or url.netloc or 'class="live"' in link[1]:
             return link[0]
         target = Path(os.path.normpath(page.parent / unquote(url.path))) if url.path else page
         if target.is_relative_to(SITE) and not target.is_file():
