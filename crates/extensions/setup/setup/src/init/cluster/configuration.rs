@@ -52,7 +52,8 @@ impl Configuration {
         let mut values = self.keys.iter().filter(is_given).map(|(_, value)| value);
         let plain = |it: &Value| it.as_str().map_or_else(|| it.to_string(), str::to_owned);
         let value = values.next();
-        ensure!(values.next().is_none(), "{}: {key} has two spellings: remove one", self.name);
+        let is_unanimous = values.all(|it| Some(it) == value);
+        ensure!(is_unanimous, "{}: {key} has two spellings that differ: remove one", self.name);
         Ok(value
             .map(|it| it.as_array().map_or_else(|| plain(it), |all| listed(all.iter().map(plain)))))
     }

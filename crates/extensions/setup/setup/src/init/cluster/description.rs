@@ -77,23 +77,7 @@ impl User {
         }
     }
 
-    /// Refuses the characters that show two entries which have run together, or a pattern.
-    fn check_spelling(&self) -> Result<(), String> {
-        let fits_name = |c: char| c.is_alphanumeric() || "._-@:+".contains(c);
-        let fits_prefix =
-            |c: char| c.is_alphanumeric() || (c.is_ascii_graphic() && !"=,;|*'\"".contains(c));
-        let in_prefix = self.prefix.iter().flat_map(|it| it.chars()).find(|c| !fits_prefix(*c));
-        let Some(other) = self.name.chars().find(|c| !fits_name(*c)).or(in_prefix) else {
-            return Ok(());
-        };
-        Err(format!(
-            "the user {:?} has {other:?}: separate users with a plain comma, as in a=/a/,b=/b/. If \
-             a prefix needs that character, list the user without it, and give its rights by hand",
-            self.text()
-        ))
-    }
-
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         self.prefix.as_ref().map_or_else(|| self.name.clone(), |it| format!("{}={it}", self.name))
     }
 }
@@ -183,11 +167,8 @@ impl Description {
         }
         let is_host = |it: &&String| {
             let name = it.strip_prefix("*.").unwrap_or(it);
-            let is_numeric = name.chars().all(|c| c.is_ascii_digit() || c == '.');
             it.parse::<std::net::IpAddr>().is_ok()
-                || (!is_numeric
-                    && hosts::is_plain(name)
-                    && name.split('.').all(|it| !it.is_empty()))
+                || (hosts::is_plain(name) && name.split('.').all(|it| !it.is_empty()))
         };
         if let Some(other) = self.shared_hosts.iter().find(|it| !is_host(it)) {
             return Err(format!(
@@ -202,11 +183,6 @@ impl Description {
         Backups::new(&self.backup_to, is_in_place)
             .map(drop)
             .map_err(|it| format!("--backup-to: {it}"))
-    }
-
-    /// Refuses a mistyped user. Those in `known` stay: an earlier release may have accepted them.
-    pub(super) fn check_new_users(&self, known: &[User]) -> Result<(), String> {
-        self.users.iter().filter(|it| !known.contains(it)).try_for_each(User::check_spelling)
     }
 
     /// Root, and then the others.

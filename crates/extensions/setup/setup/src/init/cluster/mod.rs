@@ -22,6 +22,7 @@ mod steps;
 mod tenants;
 #[cfg(test)]
 pub(super) mod tests;
+mod typos;
 
 use std::{fmt::Display, path::Path};
 
@@ -101,7 +102,7 @@ pub(super) fn create(
         )
         .into());
     }
-    wanted.check_new_users(&[]).map_err(|why| CliError::Usage(format!("--clients: {why}")))?;
+    warn(typos::warnings(&wanted, &[]));
     let home = home_of(directory)?;
     let next = Written::new(wanted, new_token()?, is_in_place);
     let mut changes = Changes::default();
@@ -156,6 +157,12 @@ fn refusal(directory: &Path, why: impl Display) -> anyhow::Error {
     anyhow!("{why:#}\nNothing in {} has changed.", directory.display())
 }
 
+fn warn(warnings: Vec<String>) {
+    for warning in warnings {
+        output::complain(format_args!("warning: {warning}"));
+    }
+}
+
 fn open(directory: &Path, act: &Act) -> Result<Opened, CliError> {
     let shown = directory.display();
     if directory.join(drill::MARK).exists() {
@@ -190,8 +197,9 @@ fn open(directory: &Path, act: &Act) -> Result<Opened, CliError> {
     let wanted = if is_edited { Description::read(&described)? } else { before.wanted.clone() };
     wanted
         .check(before.is_in_place)
-        .and_then(|()| wanted.check_new_users(&before.wanted.users))
+        .and_then(|()| typos::check_commas(&wanted.users, &before.wanted.users))
         .map_err(|why| refusal(directory, format!("{}: {why}", described.display())))?;
+    warn(typos::warnings(&wanted, &before.wanted.users));
     if !directory.join("backup.key").exists() {
         if matches!(act, Act::Restore { .. }) {
             let why = format!("{shown}/backup.key is missing: put it back");
@@ -239,7 +247,7 @@ fn update_by(
         is_drill: false,
     };
     contradictions::check(&situation).map_err(|why| refusal(directory, why))?;
-    repository::check(directory, &before, &next, act).map_err(|why| refusal(directory, why))?;
+    warn(repository::check(directory, &before, &next, act).map_err(|why| refusal(directory, why))?);
 
     let mut editor = Editor { root: directory, changed: Vec::new() };
     if is_bootstrapped && !directory.join(BOOTSTRAPPED).exists() {
@@ -268,14 +276,12 @@ fn report(directory: &Path, situation: &Situation<'_>, changed: &[String]) -> St
         output::complain("warning: a cluster of fewer than three members survives no failure");
     }
     // Not in the script, where the commands of the remedies would pass for steps.
-    for risk in isolation::warnings(directory, situation) {
-        output::complain(format_args!("warning: {risk}"));
-    }
+    warn(isolation::warnings(directory, situation));
     let script =
         steps::script(directory.to_string_lossy().trim_end_matches('/'), situation, changed);
     // The script itself often goes into a file.
     if !std::io::IsTerminal::is_terminal(&std::io::stdout()) {
-        script.warnings.iter().for_each(|it| output::complain(format_args!("warning: {it}")));
+        warn(script.warnings);
     }
     script.text
 }

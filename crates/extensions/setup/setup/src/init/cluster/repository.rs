@@ -26,10 +26,17 @@ pub(super) fn place(target: &str) -> Result<String, String> {
     })
 }
 
-/// Refuses a `backup-to` from which a restore would return stale data.
-pub(super) fn check(directory: &Path, before: &Written, next: &Written, act: &Act) -> Result<()> {
+/// Refuses a restore from a `backup-to` that may have stale data. Other acts read no backup, so
+/// they only get the warnings that this returns.
+pub(super) fn check(
+    directory: &Path,
+    before: &Written,
+    next: &Written,
+    act: &Act,
+) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
     if matches!(act, Act::Renew { .. }) {
-        return Ok(());
+        return Ok(warnings);
     }
     let named = place(&next.wanted.backup_to).map_err(|why| anyhow!(why))?;
     let is_named = |target: &str| place(target).is_ok_and(|it| it == named);
@@ -42,7 +49,7 @@ pub(super) fn check(directory: &Path, before: &Written, next: &Written, act: &Ac
             before.wanted.backup_to
         );
         // This run gives every host the new target.
-        return Ok(());
+        return Ok(warnings);
     }
     for host in &before.wanted.hosts {
         let path = directory.join(format!("hosts/{}/quorate.yaml", host.name));
@@ -52,13 +59,17 @@ pub(super) fn check(directory: &Path, before: &Written, next: &Written, act: &Ac
         let own = Configuration::read(&path)?;
         let [key, other_key] = keys(before.wanted.mode);
         match own.setting(key)?.as_deref().filter(|it| !it.is_empty()) {
-            Some(target) => ensure!(
-                is_named(target),
-                "{} has {key}: {:?}, but backup-to is {named:?}, so a restore could return stale \
-                 data: give both the place that the members write to",
-                path.display(),
-                place(target).unwrap_or_default()
-            ),
+            Some(target) if is_named(target) => {}
+            Some(target) => {
+                let problem = format!(
+                    "{} has {key}: {:?}, but backup-to is {named:?}, so a restore could return \
+                     stale data: give both the place that the members write to",
+                    path.display(),
+                    place(target).unwrap_or_default()
+                );
+                ensure!(!act.restores_own_backups(), "{problem}, or name it: --restore SOURCE");
+                warnings.push(problem);
+            }
             None => ensure!(
                 !act.restores_own_backups()
                     || own.setting(other_key)?.as_deref().is_some_and(is_named),
@@ -68,5 +79,5 @@ pub(super) fn check(directory: &Path, before: &Written, next: &Written, act: &Ac
             ),
         }
     }
-    Ok(())
+    Ok(warnings)
 }

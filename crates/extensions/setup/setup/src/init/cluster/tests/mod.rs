@@ -5,6 +5,7 @@ mod first_release;
 mod record;
 mod restore;
 mod tenants;
+mod typos;
 mod untaken_steps;
 
 use std::{fs, path::PathBuf, process::Command};
@@ -345,23 +346,12 @@ fn mistakes_in_the_description_are_named() {
         ("users: []", "users: [x, x=/x/]", "given twice"),
         ("users: []", "users: [../x]", "no slash"),
         ("users: []", "users: [x=]", "NAME=PREFIX"),
-        ("users: []", "users: [x=/x/ y=/y/]", "plain comma"),
-        ("users: []", "users: [x=/x/，y]", "plain comma"),
-        ("users: []", "users: [x=/x/;y]", "plain comma"),
-        ("users: []", "users: [x=/x/y=/y/]", "plain comma"),
-        ("users: []", "users: [\"x=/x/,y\"]", "plain comma"),
-        ("users: []", "users: [x=/x/*]", "plain comma"),
-        ("users: []", "users:\n  - x=/x/\n    y", "plain comma"),
-        ("users: []", "users: [x;y]", "plain comma"),
-        ("users: []", "users: [x、y]", "plain comma"),
-        ("users: []", "users: [x\u{a0}y]", "plain comma"),
         ("[a=10.0.0.1]", "[a=10.0.0.1 b=10.0.0.2]", "not a host name"),
         ("shared-hosts: []", "shared-hosts: [h；i]", "not a host name"),
         ("authorities: [1]", "authorities: [1 2]", "it and the next"),
         ("users: []", "users: []\nusers: [x]", "users is given twice"),
         ("users: []", "users: []\nusers : [x]", "users is given twice"),
         ("users: []", "users: []\n\"users\": [x]", "users is given twice"),
-        ("shared-hosts: []", "shared-hosts: [10.0.0.300]", "not a host name"),
         ("users: []", "users: []\nquota: 1", "not known here"),
         ("shared-hosts: []", "shared-hosts: [\"h:1\"]", "not a host name"),
         ("days: 365", "days: 3651", "from 1 to 3650"),

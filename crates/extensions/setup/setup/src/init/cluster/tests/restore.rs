@@ -70,16 +70,20 @@ fn every_host_restores_under_bft_and_below_level_8() {
 }
 
 #[test]
-fn repository_that_the_hosts_do_not_use_is_refused() {
+fn repository_that_the_hosts_do_not_use_is_refused_for_a_restore() {
     for (mode, key) in [(Mode::Raft, "archive-to"), (Mode::Accountable, "backup-dir")] {
         let prod = Directory::new("a b", mode);
         let run = |act: &Act| prod.script(act, Observation::default());
         prod.replace("hosts/b/quorate.yaml", "/mnt/b", "/mnt//b/");
         run(&restore("", "")).unwrap();
         prod.replace("hosts/b/quorate.yaml", "/mnt//b/", "/mnt/second");
-        for act in [Act::Update, restore("", "")] {
-            assert_has(&run(&act).unwrap_err(), &format!("has {key}"));
+        let written = Written::read(&prod.path.join(WRITTEN)).unwrap();
+        for act in [Act::Update, restore("/mnt/second", "")] {
+            let warnings = repository::check(&prod.path, &written, &written, &act).unwrap();
+            assert_has(&warnings.concat(), &format!("has {key}"));
+            run(&act).unwrap();
         }
+        assert_has(&run(&restore("", "")).unwrap_err(), &format!("has {key}"));
         run(&Act::Renew { days: None }).unwrap();
         prod.edit(|it| it.backup_to = "/mnt/second".into());
         assert_has(&run(&restore("", "")).unwrap_err(), "until now");
