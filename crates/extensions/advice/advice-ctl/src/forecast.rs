@@ -93,6 +93,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn doubtful_trace_in_the_documented_form_is_read_with_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, doubt) in [("950\n\n2.06", "line 2 is empty"), ("950\n2.060", "means 2060")] {
+            std::fs::write(&file, text).unwrap();
+            let trace = Trace::read(file.path(), &LOADS).unwrap();
+            assert!(trace.rows().eq([[Some(950.0)], [Some(2.06)]]), "{trace:?}");
+            assert!(trace.doubts.concat().contains(doubt), "{trace:?}");
+        }
+    }
+
+    #[test]
     fn bad_or_oversized_trace_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let large = "1\n".repeat(600_000);
@@ -100,8 +111,7 @@ mod tests {
             ("1\nNaN", "line 2"),
             ("1\n-", "line 2"),
             ("-1", "line 1"),
-            ("1\n\n2", "line 2 is empty"),
-            ("950\n2.060", "may be 2.06 or 2060"),
+            ("950;\n2.060;", "may be 2.06 or 2060"),
             ("1,5\n2,5", "2 columns or a decimal comma"),
             (&large, "larger than"),
         ] {

@@ -5,7 +5,8 @@
 //! decimal mark, a point or a comma: the one with which all of its cells are numbers.
 //!
 //! It never guesses. It refuses a file that is valid with both marks but differs, an empty cell
-//! within the table, and a column of times, since only the order of the rows counts.
+//! within the table, and a column of times, since only the order of the rows counts. A file in the
+//! documented form, with points and commas, is read as such, with a warning if it is in doubt.
 
 use std::{fs::File, io::Read, path::Path, slice::Chunks};
 
@@ -38,6 +39,8 @@ pub(crate) struct TraceForm {
 pub(crate) struct Trace {
     columns: usize,
     values: Vec<Option<f64>>,
+    /// The places that a spreadsheet may have meant otherwise.
+    pub(crate) doubts: Vec<String>,
 }
 
 impl Trace {
@@ -55,6 +58,9 @@ impl Trace {
         if table.header.is_some() {
             let first = table.first_line;
             output::complain(format_args!("note: the text above line {first} is skipped"));
+        }
+        for doubt in &trace.doubts {
+            output::complain(format_args!("warning: {doubt}"));
         }
         Ok(trace)
     }
@@ -113,13 +119,16 @@ impl<'t> Table<'t> {
             let line = self.first_line;
             bail!("line {line} has {columns} columns{doubt}, and the most is {}", form.columns_max);
         }
+        let mut doubts = Vec::new();
         // A spreadsheet saves an empty cell of a single column as a blank line.
         let mut all = self.body.lines().zip(self.first_line..);
         if let Some((_, nth)) = all.find(|(line, _)| columns == 1 && line.trim().is_empty()) {
-            bail!("line {nth} is empty, which would shift the rows below it");
+            doubts.push(format!(
+                "line {nth} is empty, and is skipped; if a value is missing there, fill it in"
+            ));
         }
-        let mark = self.decimal_mark(columns)?;
-        let mut trace = Trace { columns, values: Vec::new() };
+        let mark = self.decimal_mark(columns, &mut doubts)?;
+        let mut trace = Trace { columns, values: Vec::new(), doubts };
         for (line, nth) in self.lines() {
             let found = self.width(line).saturating_sub(margin);
             ensure!(found == columns, "line {nth}: expected {columns} columns, found {found}");
@@ -163,7 +172,7 @@ impl<'t> Table<'t> {
     }
 
     /// The first cell that is a number with only one of the marks decides.
-    fn decimal_mark(&self, columns: usize) -> Result<char> {
+    fn decimal_mark(&self, columns: usize, doubts: &mut Vec<String>) -> Result<char> {
         let all = || {
             let of = |(line, nth)| cells(line, self.separator).map(move |cell| (cell, nth));
             self.lines().flat_map(of)
@@ -172,7 +181,8 @@ impl<'t> Table<'t> {
         // A single column has no such comma: there `950` beside `2.060` may show thousands.
         let is_plain = |(cell, _): (&str, _)| (1..=3).contains(&cell.len()) && !cell.contains('.');
         let may_group = columns == 1 && all().any(is_plain);
-        if self.separator == ',' && !may_group && !all().any(|(cell, _)| cell.contains(',')) {
+        let is_documented = self.separator == ',' && !all().any(|(cell, _)| cell.contains(','));
+        if is_documented && !may_group {
             return Ok('.');
         }
         let mut ambiguous = None;
@@ -185,6 +195,13 @@ impl<'t> Table<'t> {
             }
         }
         let Some((cell, nth, one, other)) = ambiguous else { return Ok('.') };
+        if is_documented {
+            doubts.push(format!(
+                "line {nth}: {cell:?} is read as {one}; if it means {other}, save the numbers \
+                 without a mark between thousands"
+            ));
+            return Ok('.');
+        }
         bail!(
             "line {nth}: {cell:?} may be {one} or {other}; save the numbers without a mark between \
              thousands, and not with three decimals"
