@@ -103,7 +103,6 @@ fn orders_end_a_lapsed_grant_at_once_and_recovery_counts_from_the_lapse() {
     for (order, owner) in orders.into_iter().zip([None, Some("b"), None]) {
         let (mut parent, _) = lapsed_pair();
         Cluster::site_of(&mut parent, "b", 1);
-        assert!(parent.apply(1, grant("p/x", "b", 0)).refusal.contains("revoke it first"));
         assert_eq!(parent.apply(1, order).refusal, "");
         assert_eq!(parent::status(&parent, 1).grants.first().map(|it| &*it.site), owner);
     }
@@ -112,6 +111,36 @@ fn orders_end_a_lapsed_grant_at_once_and_recovery_counts_from_the_lapse() {
     parent.apply(1, revoke("p/", false));
     site.sync(&mut parent, 1);
     assert_eq!(parent.apply(1, SiteChange::Recover(about("", "a"))).kept, 1);
+}
+
+#[test]
+fn overlapping_order_ends_a_lapsed_grant_and_strands_its_backlog() {
+    for (order, granted) in [
+        (grant("p/x", "b", 0), &["p/x"][..]),
+        (grant("p", "b", 0), &["p"]),
+        (grant("p/x", "a", 0), &["p/x"]),
+        (SiteChange::Share(about("p/x", "a")), &[]),
+    ] {
+        let (mut parent, mut site) = lapsed_pair();
+        Cluster::site_of(&mut parent, "b", 1);
+        assert_eq!(parent.apply(1, order).refusal, "");
+        let grants = parent::status(&parent, 1).grants;
+        assert_eq!(grants.iter().map(|it| &it.prefix).collect::<Vec<_>>(), Vec::from_iter(granted));
+        sync_repeatedly(&mut site, &mut parent);
+        assert!(!serves(&site, "p/k"));
+        assert_eq!(stranded(&parent), ["sale"]);
+    }
+}
+
+#[test]
+fn lapsed_grant_outlasts_a_refused_order_and_another_sites_share() {
+    let (mut parent, _) = lapsed_pair();
+    Cluster::site_of(&mut parent, "b", 1);
+    assert_eq!(parent.apply(1, grant("pq/", "b", 0)).refusal, "");
+    assert!(parent.apply(1, grant("p", "a", 0)).refusal.contains("revoke it first"));
+    assert_eq!(parent.apply(1, SiteChange::Share(about("p/x", "b"))).refusal, "");
+    assert!(parent.apply(1, SiteChange::Share(about("p", "a"))).refusal.contains("disjoint"));
+    assert_eq!(state(&parent), Some("lapsed"));
 }
 
 #[test]

@@ -157,7 +157,7 @@ fn change(space: &mut dyn SiteSpace, command: &SiteCommand) -> Result<SiteOutcom
         SiteChange::Remove(order) => roster::remove(space, order, now_ms)?,
         SiteChange::Grant(order) => grants::grant(space, order, now_ms)?,
         SiteChange::Revoke(order) => grants::revoke(space, order, now_ms)?,
-        SiteChange::Share(order) => feeds::share(space, order)?,
+        SiteChange::Share(order) => feeds::share(space, order, now_ms)?,
         SiteChange::Unshare(order) => feeds::unshare(space, &order.site, &order.prefix)?,
         SiteChange::Recover(order) => return stranded::resolve(space, order, true, now_ms),
         SiteChange::Discard(order) => return stranded::resolve(space, order, false, now_ms),

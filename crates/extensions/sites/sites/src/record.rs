@@ -435,6 +435,12 @@ impl PrefixGrant {
             _ => "loading",
         }
     }
+
+    /// Whether an order for `prefix` ends it: it has lapsed, and is of another, overlapping prefix.
+    pub fn yields_to(&self, prefix: &[u8]) -> bool {
+        let own = &*self.prefix;
+        self.is_lapsed && own != prefix && (own.starts_with(prefix) || prefix.starts_with(own))
+    }
 }
 
 impl KeyWrite {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use quorate_cli_common::CliError;
+use quorate_cli_common::{CliError, output};
 use quorate_ctl::{
     args::coded,
     print::{Answer, Lines, Table},
@@ -106,10 +106,11 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
     let by_name: BTreeMap<_, _> = reply.fleet.iter().map(|it| (&it.name, it)).collect();
     let health = |site: &SiteRecord| by_name.get(&site.name).copied().unwrap_or(&unknown);
     let callers = || reply.fleet.iter().filter(|it| it.condition() == SiteCondition::NotAdded);
-    let caller_row = |it: &SiteHealth| {
-        let cells = ["no prefix", "backlog unknown", "0 stranded", "refused"].map(str::to_owned);
-        [text(it.name.as_bytes())].into_iter().chain(cells).chain([health_text(it)]).collect()
-    };
+    // They get no rows, because scripts take a row to mean that the site has been added.
+    for caller in callers() {
+        let name = text(caller.name.as_bytes());
+        output::complain(format_args!("Warning: {name} calls, but is {}", health_text(caller)));
+    }
     let row = |site: &SiteRecord| {
         let granted = reply.grants.iter().filter(|grant| grant.site == site.name);
         let granted = granted
@@ -168,7 +169,7 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
     };
     Ok(Listing {
         head: &["SITE", "PREFIXES", "BACKLOG", "STRANDED", "CONTACT", "HEALTH"],
-        rows: reply.sites.iter().map(row).chain(callers().map(caller_row)).collect(),
+        rows: reply.sites.iter().map(row).collect(),
         json: json!({
             "sites": reply.sites.iter().map(site).collect::<Value>(),
             "not_added": callers().map(|it| it.name.as_str()).collect::<Value>(),

@@ -144,7 +144,10 @@ pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliErro
             SiteChange::Remove(PrefixOrder { is_forced: force, ..about(name, None) })
         }
         SiteVerb::Share { prefix, name, read_only } => {
-            SiteChange::Share(PrefixOrder { is_writable: !read_only, ..about(name, Some(prefix)) })
+            let order = PrefixOrder { is_writable: !read_only, ..about(name, Some(prefix)) };
+            let ends = |it: &PrefixGrant| it.site == order.site && it.yields_to(&order.prefix);
+            order_and_warn(session, SiteChange::Share(order.clone()), &ends).await?;
+            return Ok(output::line("OK")?);
         }
         SiteVerb::Unshare { prefix, name } => SiteChange::Unshare(about(name, Some(prefix))),
         SiteVerb::Grant { prefix, name, term, no_wait } => {
@@ -197,6 +200,24 @@ pub async fn admin(session: &Session, request: AdminRequest) -> Result<AdminRepl
     Ok(session.start(Call::new(ADMIN_PATH, &request).bulk()).await?)
 }
 
+/// Gives an order, and warns of the lapsed grants that it `ends`.
+async fn order_and_warn(
+    session: &Session,
+    change: SiteChange,
+    ends: &(dyn Fn(&PrefixGrant) -> bool + Sync),
+) -> Result<(), CliError> {
+    let before = admin(session, AdminRequest::status()).await?.grants;
+    admin(session, AdminRequest::order(change)).await?;
+    for PrefixGrant { prefix, site, .. } in before.iter().filter(|grant| ends(grant)) {
+        output::complain(format_args!(
+            "Warning: this ends the lapsed grant of {} to site {site}. Its undelivered writes \
+             will be stranded: see `quorate ctl site stranded {site}`",
+            shown(prefix)
+        ));
+    }
+    Ok(())
+}
+
 /// Grants a prefix. With `waits`, returns when the site serves it, or when only stranded writes
 /// keep it from that.
 pub async fn grant(
@@ -209,7 +230,7 @@ pub async fn grant(
     // Rounded up, since 0 means no term.
     let term_ms = u64::try_from(term.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
     let order = GrantOrder { prefix: prefix.clone(), site: site.to_owned(), term_ms };
-    admin(session, AdminRequest::order(SiteChange::Grant(order))).await?;
+    order_and_warn(session, SiteChange::Grant(order), &|it| it.yields_to(&prefix)).await?;
     if !waits {
         return Ok(());
     }

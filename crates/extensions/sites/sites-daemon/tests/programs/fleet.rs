@@ -44,7 +44,15 @@ fn every_member_of_the_parent_shows_the_alarm_of_a_site_also_after_a_restart() {
     let flags = format!("--site-parent=shop={urls} --quota-backend-bytes=100000");
     let (site, shop) = cluster(home.path(), &["shop"], |_| flags.clone());
     for port in ports {
-        until_printed(port, "site list", "not-added (site-refused)");
+        until_printed(port, "site list -w json", r#""not_added":["shop"]"#);
+        let list = ["ctl", "--endpoints", &local_url(port), "site", "list"];
+        wait_for(|| {
+            let listed = quorate().args(list).output().unwrap();
+            assert!(listed.stdout.is_empty(), "{listed:?}");
+            let warns =
+                String::from_utf8_lossy(&listed.stderr).contains("not-added (site-refused)");
+            if warns { Ok(()) } else { Err(format!("{listed:?}")) }
+        });
     }
     ctl_at_last(&urls, &["site", "add", "shop", "--insecure"]);
     ctl_at_last(&urls, &["site", "grant", "/shop/", "shop"]);

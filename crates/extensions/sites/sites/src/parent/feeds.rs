@@ -38,10 +38,15 @@ pub(super) fn read(
     rows.into_iter().map(|(_, batch)| batch).collect()
 }
 
-pub(crate) fn share(space: &mut dyn SiteSpace, order: &PrefixOrder) -> Result<(), String> {
-    let mut site = known_site(space, &order.site)?;
+pub(crate) fn share(
+    space: &mut dyn SiteSpace,
+    order: &PrefixOrder,
+    now_ms: u64,
+) -> Result<(), String> {
     let prefix = &order.prefix;
-    roster::check_room(&site, prefix)?;
+    let mut yielding = super::orders_in(space, &SiteSpan::prefix(prefix));
+    yielding.retain(|grant| grant.site == order.site && grant.yields_to(prefix));
+    roster::check_room(known_site(space, &order.site)?, prefix, &yielding)?;
     let mut feed = match overlapping::<Feed>(space, FEED, &SiteSpan::prefix(prefix)).pop() {
         Some(feed) if feed.prefix == prefix => feed,
         Some(other) => {
@@ -53,6 +58,8 @@ pub(crate) fn share(space: &mut dyn SiteSpace, order: &PrefixOrder) -> Result<()
         }
         None => Feed { prefix: prefix.clone(), id: next_id(space), ..Feed::default() },
     };
+    super::grants::end_lapsed(space, yielding, now_ms);
+    let mut site = known_site(space, &order.site)?;
     feed.readers += u64::from(site.shares.iter().all(|share| share.prefix != prefix));
     site.shares.retain(|share| share.prefix != prefix);
     site.shares.push(PrefixShare { prefix: prefix.clone(), is_writable: order.is_writable });

@@ -29,11 +29,14 @@ pub(crate) fn grant(
     now_ms: u64,
 ) -> Result<(), String> {
     let GrantOrder { prefix, site, term_ms } = order;
-    roster::check_room(&known_site(space, site)?, prefix)?;
+    let (yielding, standing): (Vec<_>, Vec<_>) = orders_in(space, &SiteSpan::prefix(prefix))
+        .into_iter()
+        .partition(|old| old.yields_to(prefix));
+    roster::check_room(known_site(space, site)?, prefix, &yielding)?;
     if (1..TERM_MS_MIN).contains(term_ms) {
         return Err(format!("a term is at least {TERM_MS_MIN} ms, or 0 for none"));
     }
-    let old = orders_in(space, &SiteSpan::prefix(prefix)).into_iter().next();
+    let old = standing.into_iter().next();
     // A lease is a cluster's own, so its keys would never expire at the new owner.
     if old.as_ref().is_none_or(|old| old.is_lapsed) && space.has_leased_keys(prefix) {
         return Err(format!(
@@ -42,7 +45,10 @@ pub(crate) fn grant(
         ));
     }
     match old {
-        None => issue(space, order, now_ms),
+        None => {
+            end_lapsed(space, yielding, now_ms);
+            issue(space, order, now_ms);
+        }
         Some(old) if old.prefix != prefix => {
             let prefix = shown(prefix);
             let other = shown(&old.prefix);
@@ -82,6 +88,15 @@ pub(crate) fn revoke(
         end(space, prefix, false, now_ms);
     }
     Ok(())
+}
+
+/// Revokes lapsed grants that are in the way of an order. Their sites have stopped serving.
+pub(super) fn end_lapsed(space: &mut dyn SiteSpace, lapsed: Vec<PrefixGrant>, now_ms: u64) {
+    for grant in lapsed {
+        let prefix = grant.prefix.clone();
+        ask_back(space, grant, "", 0);
+        end(space, &prefix, false, now_ms);
+    }
 }
 
 /// Whether [`SiteChange::Expire`](crate::SiteChange::Expire) would end a grant now.

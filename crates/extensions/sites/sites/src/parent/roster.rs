@@ -8,7 +8,7 @@ use super::{
     announce, feeds, grants, head, kept_keys, known_site, prefix_of, save_site, site, stranded,
 };
 use crate::{
-    AccessCount, AccessReport, BACKLOG_BYTES_DEFAULT, PREFIX_BYTES_MAX, PrefixOrder,
+    AccessCount, AccessReport, BACKLOG_BYTES_DEFAULT, PREFIX_BYTES_MAX, PrefixGrant, PrefixOrder,
     SITE_PREFIXES_MAX, SITES_MAX, SiteEnrolment, SiteRecord, SiteSpace, check_site_name,
     record::{COUNT, SITE},
     shown,
@@ -66,12 +66,20 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Checks that `prefix` is one of the site's already, or overlaps none of them and has room.
-pub(super) fn check_room(site: &SiteRecord, prefix: &Bytes) -> Result<(), String> {
+/// Checks that `prefix` is one of the site's already, or overlaps none of them and has room. The
+/// `yielding` grants are about to end, and do not count.
+pub(super) fn check_room(
+    mut site: SiteRecord,
+    prefix: &Bytes,
+    yielding: &[PrefixGrant],
+) -> Result<(), String> {
     if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
         return Err(format!("a prefix has 1 to {PREFIX_BYTES_MAX} bytes"));
     }
-    let given = prefixes(site);
+    let stays = |prefix: &Bytes| yielding.iter().all(|grant| grant.prefix != prefix);
+    site.granted.retain(stays);
+    site.promised.retain(stays);
+    let given = prefixes(&site);
     let name = &site.name;
     if given.contains(prefix) {
         return Ok(());
