@@ -62,7 +62,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         return run_server("etcd", arguments, connect_discovery);
     }
     if Path::new(program).file_name().is_some_and(|name| name == "etcdctl") {
-        return run_ctl(Program::Etcdctl, arguments, manual::grammar);
+        return run_ctl(Program::Etcdctl, &arguments, manual::grammar);
     }
     if Path::new(program).file_name().is_some_and(|name| name == "etcdutl") {
         return offline::run("etcdutl", arguments, configured_member);
@@ -78,7 +78,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         Some("server") => run_server("quorate server", arguments, connect_discovery),
         Some("check-config") => quorate_daemon::check_config::run(arguments),
         Some("demo") => demo::run(arguments),
-        Some("ctl") => run_ctl(Program::Quorate, arguments, manual::grammar),
+        Some("ctl") => run_ctl(Program::Quorate, &arguments, manual::grammar),
         Some(name) if offline::is_command(name) => {
             offline::run("quorate", [vec![verb], arguments].concat(), configured_member)
         }

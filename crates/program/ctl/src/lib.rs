@@ -79,7 +79,7 @@ pub enum Program {
 /// With etcdctl's exit code.
 pub fn run_ctl(
     program: Program,
-    arguments: Vec<OsString>,
+    arguments: &[OsString],
     whole_grammar: fn() -> Command,
 ) -> Result<(), CliError> {
     verbs::run(program, arguments, whole_grammar)

@@ -50,6 +50,35 @@ fn a_mistake_is_answered_with_what_was_meant() {
 }
 
 #[test]
+fn an_error_of_usage_shows_a_valid_form() {
+    for (line, code, shown, absent) in [
+        ("put a 1 --ttl 10", 2, "lease grant SECONDS", "-- --ttl"),
+        ("put a 1 --ttl=10", 2, "ctl put /app/mode fast", "-- --ttl"),
+        ("put a -x", 2, "-- -x", "lease grant"),
+        ("del a --recursive", 2, "use --prefix", "-- --recursive"),
+        ("get a --rev x", 2, "ctl get /app/mode --rev 2", "ctl put"),
+        ("watch", 128, "ctl watch /app/ --prefix", "ctl put"),
+        ("lease grant", 128, "ctl lease grant 60", "lease revoke"),
+        ("lease grant --for 5", 2, "ctl lease grant 60", "lease revoke"),
+        ("txn", 3, r#"mod("mode") > "0""#, "ctl put"),
+    ] {
+        let (exit, _, stderr) = called(quorate().arg("ctl").args(line.split(' ')));
+        assert_eq!(exit, Some(code), "{line}: {stderr}");
+        assert!(stderr.contains(shown) && !stderr.contains(absent), "{line}: {stderr}");
+    }
+}
+
+#[test]
+fn a_verb_of_tikv_names_the_flag_that_the_member_lacks() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let _server = start_with(home.path(), port, &[]);
+    let put = ["raw", "put", "a", "b", "--dial-timeout=60s", "--command-timeout=60s"];
+    let refusal = ctl(&format!("127.0.0.1:{port}"), &put).unwrap_err();
+    assert!(refusal.contains("with --tikv"), "{refusal}");
+}
+
+#[test]
 fn a_mistyped_variable_is_named_and_its_value_is_not() {
     let variables = [("ETCDCTL_ENDPOINT", "secret"), ("ETCDCTL_API", "3"), ("ETCDCTL_HEX", "")];
     let (_, _, stderr) = called(quorate().args(["ctl", "version"]).envs(variables));

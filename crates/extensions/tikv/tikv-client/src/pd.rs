@@ -231,8 +231,14 @@ impl Leader {
     async fn find_through(&self, url: &str) -> Result<Channel> {
         let channel = self.dial(url).await?;
         let place = format!("{url} does not answer as TiKV's placement driver");
-        let pdpb::GetMembersResponse { header, members, leader, .. } =
-            within(Some(GET_MEMBERS_TIMEOUT), &place, channel.unary(GET_MEMBERS, &())).await?;
+        let answer = within(Some(GET_MEMBERS_TIMEOUT), &place, channel.unary(GET_MEMBERS, &()));
+        let pdpb::GetMembersResponse { header, members, leader, .. } = match answer.await {
+            Err(Error::Unimplemented(why)) => {
+                let remedy = "to serve TiKV's API, start the members with --tikv";
+                return Err(Error::Unimplemented(format!("{why}; {remedy}")));
+            }
+            answer => answer?,
+        };
         self.check(GET_MEMBERS, header)?;
         let leader = leader.and_then(|leader| leader.client_urls.into_iter().next());
         let model = leader.as_deref().filter(|_| !self.policy.keeps_scheme).unwrap_or(url);

@@ -29,6 +29,18 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("status", "ctl endpoint status"),
     ("verify", "backup verify"),
 ];
+/// Flags of Redis and of etcdctl 2, each with the verbs that lack it and what replaces it.
+const FOREIGN_FLAGS: &[(&str, &[&str], &str)] = &[
+    ("--recursive", &["get", "del", "watch"], "use --prefix"),
+    ("--swap-with-index", &["put"], "compare and swap with quorate ctl txn"),
+    ("--swap-with-value", &["put"], "compare and swap with quorate ctl txn"),
+    (
+        "--ttl",
+        &["put"],
+        "a key expires with its lease. Run `quorate ctl lease grant SECONDS`, and give the ID that \
+         it prints in --lease",
+    ),
+];
 /// `watch` reads these itself; scripts for etcdctl 3.3 set the last.
 const VARIABLES_WITHOUT_FLAG: [&str; 3] =
     ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END", "ETCDCTL_API"];
@@ -44,6 +56,14 @@ pub fn command_meant_by(word: &str, rest: &[OsString]) -> Option<String> {
     let nested = rest.first().and_then(|next| verb.find_subcommand(next));
     let nested = nested.map(|it| format!(" {}", it.get_name())).unwrap_or_default();
     Some(format!("ctl {}{nested}", verb.get_name()))
+}
+
+/// The message for another program's flag. The parser's tip would make it a key or a value.
+pub(super) fn foreign_flag(verb: &str, error: &clap::Error) -> Option<String> {
+    let given = error.get(ContextKind::InvalidArg)?.to_string();
+    let (flag, _, remedy) =
+        FOREIGN_FLAGS.iter().find(|(flag, verbs, _)| *flag == given && verbs.contains(&verb))?;
+    Some(format!("error: {verb} has no {flag}: {remedy}"))
 }
 
 /// Describes a usage error: the parser's message, with a hint where one applies.

@@ -16,6 +16,7 @@ pub mod maintenance;
 pub mod remedies;
 pub mod settings;
 mod support_bundle;
+mod usage;
 
 use std::ffi::OsString;
 
@@ -131,7 +132,7 @@ enum Verb {
     Del(kv::DelArgs),
     /// Run a transaction read from standard input
     // The aliases keep abbreviations that the verbs of TiKV's API would make ambiguous.
-    #[command(alias = "t")]
+    #[command(alias = "t", after_help = examples::TXN)]
     Txn(txn::TxnArgs),
     /// Watch keys or prefixes for changes
     #[command(after_help = examples::WATCH)]
@@ -149,6 +150,7 @@ enum Verb {
     #[command(subcommand, after_help = examples::LEASE)]
     Lease(lease::LeaseVerb),
     /// Compact the history up to a revision
+    #[command(after_help = examples::COMPACTION)]
     Compaction(kv::CompactionArgs),
     /// Show the health, status, hashes and links of endpoints
     #[command(after_help = examples::ENDPOINT)]
@@ -157,8 +159,10 @@ enum Verb {
     #[command(after_help = examples::CLIENTS)]
     Clients(clients::ClientsArgs),
     /// Acquire a named lock
+    #[command(after_help = examples::LOCK)]
     Lock(concurrency::LockArgs),
     /// Campaign in or observe a leader election
+    #[command(after_help = examples::ELECT)]
     Elect(concurrency::ElectArgs),
     /// List and disarm alarms
     #[command(subcommand)]
@@ -167,9 +171,10 @@ enum Verb {
     #[command(subcommand, after_help = examples::MEMBER)]
     Member(member::MemberVerb),
     /// Transfer leadership to another member
+    #[command(after_help = examples::MOVE_LEADER)]
     MoveLeader(move_leader::MoveLeaderArgs),
     /// Save a backup of etcd's keys
-    #[command(subcommand, alias = "s")]
+    #[command(subcommand, alias = "s", after_help = examples::SNAPSHOT)]
     Snapshot(snapshot::SnapshotVerb),
     /// Defragment members to release free disk space
     Defrag(maintenance::DefragArgs),
@@ -195,10 +200,10 @@ enum Verb {
     #[command(subcommand, alias = "au")]
     Auth(auth::AuthVerb),
     /// Manage users, their passwords and their roles (RBAC)
-    #[command(subcommand)]
+    #[command(subcommand, after_help = examples::USER)]
     User(user::UserVerb),
     /// Manage roles and their permissions (RBAC)
-    #[command(subcommand, alias = "r")]
+    #[command(subcommand, alias = "r", after_help = examples::ROLE)]
     Role(role::RoleVerb),
     /// Limit tenants: the space of a prefix, and the rate of a user
     #[command(subcommand, after_help = examples::QUOTA)]
@@ -207,6 +212,7 @@ enum Verb {
     #[command(subcommand)]
     Check(check::CheckVerb),
     /// Mirror keys and their changes to another cluster
+    #[command(after_help = examples::MAKE_MIRROR)]
     MakeMirror(mirror::MirrorArgs),
     /// Show or change the quota, the retention and TiKV's settings, without restarts
     #[command(after_help = examples::SETTINGS)]
@@ -216,25 +222,36 @@ enum Verb {
 /// See [`crate::run_ctl`].
 pub(crate) fn run(
     program: Program,
-    arguments: Vec<OsString>,
+    arguments: &[OsString],
     whole_grammar: fn() -> clap::Command,
 ) -> Result<(), CliError> {
     let parse = |arguments| syntax::matches(program.grammar(), arguments);
-    let parsed = parse(arguments.clone()).or_else(|error| {
-        verb_first(&program.grammar(), arguments).and_then(|moved| parse(moved).ok()).ok_or(error)
+    let parsed = parse(arguments.to_vec()).or_else(|error| {
+        let moved = verb_first(&program.grammar(), arguments.to_vec());
+        moved.and_then(|moved| parse(moved).ok()).ok_or(error)
     });
     let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
     let (Arguments { global }, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return not_run(program, &error),
+        Err(error) => return usage::refuse(program, &error, arguments),
     };
     if program == Program::Quorate {
         hints::warn_of_unknown_variables();
     }
-    if let Some((run, matches)) = added_verbs().find(&matches)? {
+    run_verb(program, global, &matches, whole_grammar)
+        .map_err(|error| usage::with_examples(program, &matches, error))
+}
+
+fn run_verb(
+    program: Program,
+    global: Global,
+    matches: &ArgMatches,
+    whole_grammar: fn() -> clap::Command,
+) -> Result<(), CliError> {
+    if let Some((run, matches)) = added_verbs().find(matches)? {
         return run(Invocation { program, global, matches });
     }
-    let task = match Task::from_arg_matches(&matches) {
+    let task = match Task::from_arg_matches(matches) {
         Ok(task) => task,
         Err(error) => return not_run(program, &error),
     };

@@ -183,6 +183,13 @@ mod tests {
     }
 
     #[test]
+    fn examples_are_valid_transactions() {
+        let examples = crate::verbs::examples::TXN.lines().filter_map(|it| it.split('\'').nth(1));
+        let read: Vec<_> = examples.map(|it| read_text(&it.replace("\\n", "\n"))).collect();
+        assert!(matches!(&*read, [Some(_), Some(_)]), "{read:?}");
+    }
+
+    #[test]
     fn requests_after_the_third_empty_line_are_rejected() {
         assert_eq!(read_text("mod(\"a\") > \"0\"\n\n\nput a b\n\ndel a\n\n"), None);
     }
