@@ -56,7 +56,8 @@ fn every_member_of_the_parent_shows_the_alarm_of_a_site_also_after_a_restart() {
     }
     ctl_at_last(&urls, &["site", "add", "shop", "--insecure"]);
     ctl_at_last(&urls, &["site", "grant", "/shop/", "shop"]);
-    let value = "v".repeat(60_000);
+    // The site stays nearly full once it has delivered its backlog, so the alarm does not clear.
+    let value = "v".repeat(95_000);
     wait_for(|| {
         let put = quorate().args(["ctl", "--endpoints", &shop, "put", "/shop/k", &value]).output();
         let alarms = ctl(&shop, &["alarm", "list"])?;
