@@ -67,7 +67,7 @@ impl Core {
         // committed entry is in every later leader's log, so it matches even if compaction has
         // dropped its term here.
         let matches = prev.index <= self.commit || self.log.term_at(prev.index) == Some(prev.term);
-        if !injected::consistency_check(self, prev, matches) {
+        if !matches && !injected::ignores_previous_term(self, prev) {
             // The log stays as it is. Only an append that passes the check shows where the conflict
             // begins. If no entry can match, the hint is the start of the log.
             let hint = self.log.last_possible_match(prev).unwrap_or(self.log.compacted());
@@ -79,7 +79,8 @@ impl Core {
             );
             return Verdict::Ok;
         }
-        let skip = injected::already_held(self, self.count_already_held(batch));
+        let skip = self.count_already_held(batch);
+        let skip = injected::wrong_held_count(self).unwrap_or(skip);
         self.append_new_entries(batch, skip, ctx);
         // Entries after this batch are unverified: they may be a deposed leader's. So they are
         // neither committed nor acknowledged, even if the leader's commit index is beyond them.
@@ -109,7 +110,7 @@ impl Core {
             // Only this leader writes entries of this term, so a log that ends with one is a prefix
             // of the leader's. Any other log waits for an append, which checks it: a disk that has
             // returned to an earlier state may hold a tail that the leader had replaced.
-            if injected::heartbeat_check(self, last.term == self.term) {
+            if last.term == self.term || injected::commits_unchecked_log(self) {
                 self.follow_commit(commit);
             }
         } else {

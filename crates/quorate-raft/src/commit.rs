@@ -47,14 +47,14 @@ impl Core {
         // The quorum asks only about voters, so neither a learner nor a leader that is being
         // removed counts.
         let reached = self.quorum.reached(on_disk);
-        let reached = injected::quorum_index(self, lead, reached);
+        let reached = injected::wrong_quorum_index(self, lead).unwrap_or(reached);
         if reached <= self.commit {
             return None;
         }
         // Commit only an entry of the leader's own term (figure 8). Terms never fall along the log,
         // so if this entry is of an earlier term, no lower index needs to be tried.
         let is_own_term = self.log.term_at(reached) == Some(self.term);
-        injected::commit_rule(self, is_own_term).then_some(reached)
+        (is_own_term || injected::counts_old_terms(self)).then_some(reached)
     }
 
     /// Raises a leader's commit index as far as the commit rule and earlier leases allow. Returns
@@ -88,7 +88,8 @@ impl Core {
     /// Emits the entries that have become both committed and durable.
     pub(crate) fn emit_commits(&mut self, ctx: &mut StepContext<'_>) {
         let durable = self.durability.durable();
-        let upto = injected::emit_limit(self, self.commit.min(durable));
+        let upto = self.commit.min(durable);
+        let upto = injected::wrong_emit_limit(self).unwrap_or(upto);
         if upto <= self.emitted {
             return;
         }

@@ -135,7 +135,7 @@ impl Core {
 
     /// Whether this member is eligible to campaign.
     pub(crate) fn may_campaign(&self) -> bool {
-        let is_healthy = injected::disk_health(self, self.fault.is_none());
+        let is_healthy = self.fault.is_none() || injected::campaigns_when_faulted(self);
         is_healthy && !self.config.id.is_witness() && self.is_voter_or_leaving()
     }
 
@@ -194,8 +194,8 @@ impl Core {
         debug_assert!(claimed > self.term, "only a higher term is adopted");
         // Without a limit, one corrupt message could raise the group to `TERM_MAX`, after which no
         // election is possible.
-        let limit = injected::term_limit(self, Term(self.term.0.saturating_add(TERM_JUMP_MAX)));
-        if claimed <= limit {
+        let limit = Term(self.term.0.saturating_add(TERM_JUMP_MAX));
+        if claimed <= limit || injected::takes_any_term(self) {
             self.become_follower(claimed, leader, ctx);
             return true;
         }
@@ -384,7 +384,7 @@ impl Core {
         }
         // The election restriction (paper 5.4.1). Ids compare by term first: a longer log of an
         // older term may lack committed entries.
-        let is_up_to_date = injected::election_restriction(self, last, last >= self.log.last());
+        let is_up_to_date = last >= self.log.last() || injected::votes_for_stale_log(self, last);
         // A pre-vote binds the voter to nothing, so several members may get one. Neither kind of
         // vote depends on the local membership, because the candidate's log may hold a newer one
         // (thesis 4.1).
@@ -407,8 +407,9 @@ impl Core {
     /// again, since the first reply may have been lost.
     fn may_vote(&self, candidate: NodeId, term: Term) -> bool {
         // A term whose leader is known is decided, even if this member did not vote in it.
-        let is_free = injected::one_vote(self, self.vote.is_none() && self.leader.is_none());
-        term == self.term && (is_free || self.vote == Some(candidate))
+        let is_free = self.vote.is_none() && self.leader.is_none();
+        term == self.term
+            && (is_free || self.vote == Some(candidate) || injected::votes_twice(self))
     }
 
     /// Shortens the election wait if there is no live leader and the refused rival would vote for
@@ -476,7 +477,7 @@ impl Core {
             Role::Candidate => !pre_vote && term == self.term,
             Role::Follower | Role::Leader => false,
         };
-        if !injected::vote_count(self, reply, counts) {
+        if !counts && !injected::counts_wrong_vote(self, reply) {
             return Verdict::Stale;
         }
         self.count_vote(from, granted, ctx);
@@ -524,7 +525,7 @@ impl Core {
         for peer in &mut lead.peers {
             peer.recent_active = false;
         }
-        injected::check_quorum(self, is_lost)
+        is_lost && !injected::leads_without_quorum(self)
     }
 }
 

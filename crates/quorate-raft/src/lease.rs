@@ -89,7 +89,7 @@ impl Core {
         let lasts = |since: Mono| now.since(since) < lease_ns - lease_ns / 8;
         let is_usable = !lead.lease.is_revoked && lead.is_commit_current(self.commit);
         !is_changing
-            && injected::lease_rule(self, lead, is_usable)
+            && (is_usable || injected::uses_invalid_lease(self, lead))
             && lead.lease.since.is_some_and(lasts)
     }
 
@@ -126,10 +126,8 @@ impl Core {
     pub(crate) fn wait_out_lease(&mut self, before_ns: u64, now: Mono) {
         // The newest membership alone is not enough: one append may shorten or disable a lease that
         // the leader still holds.
-        let lease_ns = injected::inherited_lease(
-            self,
-            self.configurations.lease_ns(self.commit).max(before_ns),
-        );
+        let lease_ns = self.configurations.lease_ns(self.commit).max(before_ns);
+        let lease_ns = injected::wrong_inherited_lease(self).unwrap_or(lease_ns);
         if lease_ns > 0 {
             self.commit_blocked_until = self.commit_blocked_until.max(now.after(lease_ns));
         }
@@ -137,7 +135,7 @@ impl Core {
 
     /// Whether another member may still serve lease reads that would miss this member's commits.
     pub(crate) fn is_commit_blocked(&self, now: Mono) -> bool {
-        injected::lease_wait(self, self.commit_blocked_until > now)
+        self.commit_blocked_until > now && !injected::commits_during_lease(self)
     }
 
     /// Handles a transfer, in which the old leader stopped using its lease. If that leader had

@@ -71,9 +71,8 @@
 //! in `testdata/` show each topic message by message.
 //!
 //! Calls to `injected::` can be skipped. They let the simulator switch on known bugs, to test its
-//! checkers, and compile to nothing without the feature `mutants`. Read `injected::skips_*` and
-//! `injected::is_on` as `false`, so a step behind `!injected::skips_*` is always taken. Read
-//! `injected::before_*` and `injected::after_*` as absent, and any other call as its last argument.
+//! checkers, and compile to nothing without the feature `mutants`. Each is an exception to the
+//! rule beside it, and returns `false` or `None`, or does nothing.
 //!
 //! # Differences from the paper
 //!

@@ -91,7 +91,7 @@ impl Core {
     /// leader may be quiet.
     pub(crate) fn must_look_for_leader(&self) -> bool {
         let is_member = self.configurations.newest().contains(self.config.id);
-        injected::leader_search(self, self.config.quiesces && is_member)
+        self.config.quiesces && is_member && !injected::skips_leader_search(self)
     }
 
     /// Wakes this member and restarts its timers, as if its peers had just been heard.

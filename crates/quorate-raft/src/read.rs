@@ -250,7 +250,8 @@ impl Core {
         index: Option<Index>,
         ctx: &mut StepContext<'_>,
     ) -> Verdict {
-        let Some(request) = injected::answered_request(self, self.reads.request_of(context)) else {
+        let request = self.reads.request_of(context);
+        let Some(request) = injected::wrong_request(self).or(request) else {
             return Verdict::Stale;
         };
         let is_new = request > self.reads.answered;
@@ -271,7 +272,8 @@ impl Core {
             (State::Leader(lead), _) => {
                 // A lagging commit index would miss writes that the previous leader has
                 // acknowledged. The reads wait, and the next commit calls this again.
-                let may_ask = injected::read_index_rule(self, lead.is_commit_current(self.commit));
+                let may_ask =
+                    lead.is_commit_current(self.commit) || injected::reads_before_own_commit(self);
                 if may_ask && self.reads.begin(self.commit) {
                     self.send_round(ctx);
                     // A sole voter is its own quorum, and gets no reply to trigger this.
@@ -313,8 +315,8 @@ impl Core {
         };
         // As in the commit rule, with rounds in place of indices. A voter that replied in this term
         // had not yet voted in a later one, so no later leader existed when the round began.
-        let confirmed =
-            injected::confirmed_round(self, self.quorum.reached(|node| Index(acked(node))).0);
+        let confirmed = self.quorum.reached(|node| Index(acked(node))).0;
+        let confirmed = injected::wrong_confirmed_round(self).unwrap_or(confirmed);
         debug_assert!(
             confirmed <= asked || injected::is_on(&self.config),
             "validation rejects replies to rounds that have not begun"
@@ -335,7 +337,8 @@ impl Core {
             return;
         }
         let timeout_ns = self.config.election_timeout_ns;
-        let expiry_ns = injected::read_timeout(self, read_timeout_ns(timeout_ns));
+        let expiry_ns = read_timeout_ns(timeout_ns);
+        let expiry_ns = injected::wrong_read_timeout(self).unwrap_or(expiry_ns);
         while let Some(read) = self.reads.pop_older(ctx.now, expiry_ns) {
             self.answer(read, None, ctx);
         }

@@ -84,7 +84,7 @@ impl Core {
         let mut next = target.clone();
         // Any change of voters passes through a joint configuration.
         let needs_joint = next.voters != current.voters;
-        if injected::joint_consensus(self, needs_joint) {
+        if needs_joint && !injected::skips_joint(self) {
             next.voters_outgoing.clone_from(&current.voters);
         }
         Ok(self.append_membership(next, ctx))
@@ -94,7 +94,7 @@ impl Core {
     fn is_changing(&self) -> bool {
         let is_uncommitted = self.configurations.changed_at() > Some(self.commit);
         let is_joint = !self.configurations.newest().voters_outgoing.is_empty();
-        injected::one_change(self, is_uncommitted || is_joint)
+        (is_uncommitted || is_joint) && !injected::overlaps_changes(self)
     }
 
     /// Appends a membership entry at the leader, puts it into effect, and replicates it.

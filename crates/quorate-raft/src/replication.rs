@@ -45,8 +45,8 @@ use crate::log::Log;
 use crate::machine::{Core, StepContext};
 use crate::progress::{Progress, ProgressState};
 use crate::{
-    AppendOutcome, Config, EntryId, EntryRange, Index, IoToken, Message, NodeId, Notice, Origin,
-    Reject, Term, Verdict, injected,
+    AppendOutcome, Config, EntryId, EntryRange, Index, IoToken, Message, Mono, NodeId, Notice,
+    Origin, Reject, Term, Verdict, injected,
 };
 
 /// A peer with this many unacknowledged appends is busy. A single append may be the last for a
@@ -73,8 +73,8 @@ pub(crate) struct Replicator<'a> {
 impl Replicator<'_> {
     /// The last index that may be sent to `peer`.
     fn end_for(&self, peer: &Progress) -> Index {
-        if peer.node.is_witness() {
-            injected::witness_limit(self, self.witness_end)
+        if peer.node.is_witness() && !injected::sends_witness_all(self.config) {
+            self.witness_end
         } else {
             self.log.last().index
         }
@@ -178,7 +178,8 @@ impl Replicator<'_> {
     pub(crate) fn heartbeat(&self, peer: &mut Progress, quiesce: bool, ctx: &mut StepContext<'_>) {
         // A heartbeat has no consistency check. Beyond its match index the peer may hold a deposed
         // leader's entries, and an uncapped index would make it commit those.
-        let commit = injected::heartbeat_commit(self, self.commit.min(peer.match_index));
+        let commit = self.commit.min(peer.match_index);
+        let commit = injected::wrong_heartbeat_commit(self).unwrap_or(commit);
         peer.commit_sent = peer.commit_sent.max(commit);
         let term = self.term;
         let round = self.round;
@@ -291,7 +292,8 @@ impl Core {
         let Some(peer) = lead.peer_mut(from) else { return Verdict::Stale };
         peer.heard(round);
         let compacted = replicator.log.compacted().index;
-        match injected::append_outcome(replicator.config, peer, outcome) {
+        let outcome = injected::wrong_outcome(replicator.config, peer, outcome).unwrap_or(outcome);
+        match outcome {
             AppendOutcome::Matched(index) => peer.matched(index, compacted, ctx.now),
             // A hint only says where to probe next. It proves no match, so it never counts towards
             // a commit.
@@ -327,7 +329,7 @@ impl Core {
     ) -> Verdict {
         let Some((lead, replicator)) = self.leading() else { return Verdict::Stale };
         let Some(peer) = lead.peer_mut(from) else { return Verdict::Stale };
-        peer.heard(injected::acked_round(&replicator, round));
+        peer.heard(injected::wrong_acked_round(&replicator).unwrap_or(round));
         replicator.retry(peer, ctx);
         replicator.replicate(peer, ctx);
         self.confirm_reads(ctx);
@@ -343,26 +345,39 @@ impl Core {
         }
         self.assign_turns();
         self.note_heartbeat(ctx.now);
-        let Some((lead, replicator)) = self.leading() else { return };
-        lead.heartbeat_due = ctx.now.after(replicator.config.heartbeat_interval_ns);
-        let history = lead.recent_last_indices;
-        lead.recent_last_indices.rotate_right(1);
-        lead.recent_last_indices[0] = replicator.log.last().index;
-        for peer in &mut lead.peers {
-            peer.count_heartbeat(&history, replicator.config.heartbeat_interval_ns);
-            // The retry waits for the reply to this heartbeat, so a peer that is down gets none.
-            peer.retry_due = match peer.state {
-                ProgressState::Probe => injected::probe_retry(replicator.config, peer.paused),
-                ProgressState::Replicate => !peer.inflights.is_empty(),
-                ProgressState::Snapshot => false,
-            };
-        }
+        self.begin_heartbeat_interval(ctx.now);
         let quiesce = self.may_quiesce();
         if quiesce {
             // Replies to earlier heartbeats may still arrive. A new round number tells them apart,
             // so that they do not wake the group.
             self.reads.skip_round();
         }
+        self.send_heartbeats(quiesce, ctx);
+        self.replicate_to_witnesses(ctx);
+        self.is_quiet = quiesce;
+    }
+
+    /// Sets the time of the next heartbeat, and notes which peers lag or still owe a reply.
+    fn begin_heartbeat_interval(&mut self, now: Mono) {
+        let Some((lead, replicator)) = self.leading() else { return };
+        let config = replicator.config;
+        lead.heartbeat_due = now.after(config.heartbeat_interval_ns);
+        let history = lead.recent_last_indices;
+        lead.recent_last_indices.rotate_right(1);
+        lead.recent_last_indices[0] = replicator.log.last().index;
+        for peer in &mut lead.peers {
+            peer.count_heartbeat(&history, config.heartbeat_interval_ns);
+            // The retry waits for the reply to this heartbeat, so a peer that is down gets none.
+            peer.retry_due = match peer.state {
+                ProgressState::Probe => peer.paused && !injected::skips_probe_retry(config),
+                ProgressState::Replicate => !peer.inflights.is_empty(),
+                ProgressState::Snapshot => false,
+            };
+        }
+    }
+
+    /// Sends each peer a heartbeat. With `quiesce`, those that have caught up may go quiet.
+    fn send_heartbeats(&mut self, quiesce: bool, ctx: &mut StepContext<'_>) {
         let Some((lead, replicator)) = self.leading() else { return };
         for peer in &mut lead.peers {
             // A peer that is left behind must reply if it has returned, even if it has all entries.
@@ -371,8 +386,6 @@ impl Core {
                 peer.recent_active && peer.match_index == replicator.log.last().index;
             replicator.heartbeat(peer, quiesce && is_caught_up, ctx);
         }
-        self.replicate_to_witnesses(ctx);
-        self.is_quiet = quiesce;
     }
 
     /// Handles an unreachable peer: forgets the appends in flight, and pauses until the peer

@@ -30,7 +30,7 @@ impl Core {
         self.follow(from, ctx);
         // A snapshot that ends at or before the commit index holds nothing new, and installing it
         // could roll the state machine back.
-        if injected::snapshot_need(self, snapshot.last.index > self.commit) {
+        if snapshot.last.index > self.commit || injected::takes_old_snapshot(self) {
             return Verdict::Ok;
         }
         // The acknowledgement lets the leader return to appends.
@@ -60,7 +60,7 @@ impl Core {
         }
         let last = snapshot.last;
         let matches = self.log.term_at(last.index) == Some(last.term);
-        if injected::snapshot_match(self, last, matches) {
+        if matches || injected::matches_snapshot_by_index(self, last) {
             // The log holds all that the snapshot covers (log matching), so only the commit index
             // is new. The log must stay: it may have later entries that were acknowledged.
             self.follow_commit(last.index);

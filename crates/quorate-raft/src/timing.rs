@@ -69,7 +69,7 @@ impl Core {
     pub(crate) fn reset_election_timer(&mut self, now: Mono) {
         self.wait_start = now;
         let wait_ns = self.next_wait_ns();
-        self.wait_ns = injected::election_wait(self, wait_ns);
+        self.wait_ns = injected::wrong_wait(self).unwrap_or(wait_ns);
     }
 
     /// Restarts the current wait, because there is a leader or soon may be.

@@ -48,7 +48,7 @@ impl Core {
         }
         // An old message says nothing about the current logs. For example, an acknowledgement from
         // an earlier term may be of entries that have been replaced since.
-        if injected::older_term(self, message, message.term() < self.term) {
+        if message.term() < self.term && !injected::takes_old_message(self, message) {
             if is_from_leader(message) {
                 self.note_old_leader_alive(from, message.term(), ctx.now);
             }
@@ -60,7 +60,7 @@ impl Core {
             return Ok(Verdict::Stale);
         }
         self.unquiesce(ctx.now);
-        if injected::newer_term(self, message.term() > self.term) {
+        if message.term() > self.term && !injected::ignores_later_term(self) {
             let leader = is_from_leader(message).then_some(from);
             if !self.follow_term(from, message.term(), leader, ctx) {
                 return Ok(Verdict::Ok);

@@ -5,14 +5,14 @@ use crate::{Core, Mutant};
 
 /// Switches from the old voters to the new ones in one entry.
 #[inline]
-pub(crate) fn joint_consensus(core: &Core, needs_joint: bool) -> bool {
-    needs_joint && !has(&core.config, Mutant::ChangeWithoutJoint)
+pub(crate) fn skips_joint(core: &Core) -> bool {
+    has(&core.config, Mutant::ChangeWithoutJoint)
 }
 
 /// Begins a change while another is in progress.
 #[inline]
-pub(crate) fn one_change(core: &Core, is_changing: bool) -> bool {
-    is_changing && !has(&core.config, Mutant::TwoChangesAtOnce)
+pub(crate) fn overlaps_changes(core: &Core) -> bool {
+    has(&core.config, Mutant::TwoChangesAtOnce)
 }
 
 /// Stays in a joint configuration after it is committed.

@@ -2,11 +2,8 @@
 //! can skip this folder, and every call into it.
 //!
 //! The simulator switches on one known bug at a time, to show that its checkers detect it. A rule
-//! that has such a bug calls one hook here. The hooks have three forms, and none has an effect
-//! unless its bug is on:
-//! - a hook named `skips_*` returns `false`;
-//! - a hook named `before_*` or `after_*` does nothing;
-//! - any other hook returns its last argument, which is the result of the real rule.
+//! that has such a bug stands whole in its own file, and calls one hook here as its exception.
+//! Unless its bug is on, a hook returns `false` or `None`, or does nothing.
 //!
 //! Without the feature `mutants`, [`has`] is the constant `false`, so the hooks compile to nothing.
 

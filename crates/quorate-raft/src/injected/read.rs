@@ -8,26 +8,26 @@ use crate::{Config, Core, Mono, Mutant};
 
 /// Takes a read index from a new leader whose commit index may lag.
 #[inline]
-pub(crate) fn read_index_rule(core: &Core, is_current: bool) -> bool {
-    is_current || has(&core.config, Mutant::ReadBeforeTermCommit)
+pub(crate) fn reads_before_own_commit(core: &Core) -> bool {
+    has(&core.config, Mutant::ReadBeforeTermCommit)
 }
 
 /// Confirms every round without a quorum.
 #[inline]
-pub(crate) fn confirmed_round(core: &Core, round: u64) -> u64 {
-    if has(&core.config, Mutant::ReadWithoutQuorum) { core.reads.asked() } else { round }
+pub(crate) fn wrong_confirmed_round(core: &Core) -> Option<u64> {
+    has(&core.config, Mutant::ReadWithoutQuorum).then(|| core.reads.asked())
 }
 
 /// Counts the reply to any heartbeat for the newest round.
 #[inline]
-pub(crate) fn acked_round(replicator: &Replicator<'_>, round: u64) -> u64 {
-    if has(replicator.config, Mutant::AnyHeartbeatConfirmsReads) { replicator.round } else { round }
+pub(crate) fn wrong_acked_round(replicator: &Replicator<'_>) -> Option<u64> {
+    has(replicator.config, Mutant::AnyHeartbeatConfirmsReads).then_some(replicator.round)
 }
 
 /// Counts any `ReadIndexReply` for the newest request.
 #[inline]
-pub(crate) fn answered_request(core: &Core, request: Option<u64>) -> Option<u64> {
-    if has(&core.config, Mutant::LateReadIndexCounts) { Some(core.reads.asked()) } else { request }
+pub(crate) fn wrong_request(core: &Core) -> Option<u64> {
+    has(&core.config, Mutant::LateReadIndexCounts).then(|| core.reads.asked())
 }
 
 /// Lets unanswered reads wait indefinitely.
@@ -38,12 +38,8 @@ pub(crate) fn skips_read_expiry(core: &Core) -> bool {
 
 /// Drops a read after one election timeout, when its reply may still be in flight.
 #[inline]
-pub(crate) fn read_timeout(core: &Core, timeout_ns: u64) -> u64 {
-    if has(&core.config, Mutant::ReadsExpireEarly) {
-        core.config.election_timeout_ns
-    } else {
-        timeout_ns
-    }
+pub(crate) fn wrong_read_timeout(core: &Core) -> Option<u64> {
+    has(&core.config, Mutant::ReadsExpireEarly).then_some(core.config.election_timeout_ns)
 }
 
 /// Drops the reads at a leader change without telling the driver.
@@ -54,9 +50,8 @@ pub(crate) fn skips_dropped_reads(config: &Config) -> bool {
 
 /// Uses a lease that was revoked, or one whose holder's commit index may lag.
 #[inline]
-pub(crate) fn lease_rule(core: &Core, lead: &Leadership, is_usable: bool) -> bool {
-    is_usable
-        || (has(&core.config, Mutant::LeaseOutlivesTransfer) && lead.is_commit_current(core.commit))
+pub(crate) fn uses_invalid_lease(core: &Core, lead: &Leadership) -> bool {
+    (has(&core.config, Mutant::LeaseOutlivesTransfer) && lead.is_commit_current(core.commit))
         || (has(&core.config, Mutant::InheritedLeaseIgnoresOpen) && !lead.lease.is_revoked)
 }
 
@@ -73,16 +68,13 @@ pub(crate) fn after_lease_extended(config: &Config, lease: &mut Lease, now: Mono
 
 /// Waits out only the lease of the newest membership.
 #[inline]
-pub(crate) fn inherited_lease(core: &Core, lease_ns: u64) -> u64 {
-    if has(&core.config, Mutant::OnlyNewestLeaseCounts) {
-        core.configurations.newest().lease_ns()
-    } else {
-        lease_ns
-    }
+pub(crate) fn wrong_inherited_lease(core: &Core) -> Option<u64> {
+    has(&core.config, Mutant::OnlyNewestLeaseCounts)
+        .then(|| core.configurations.newest().lease_ns())
 }
 
 /// Commits while an earlier leader may hold a lease.
 #[inline]
-pub(crate) fn lease_wait(core: &Core, is_blocked: bool) -> bool {
-    is_blocked && !has(&core.config, Mutant::CommitsDuringLease)
+pub(crate) fn commits_during_lease(core: &Core) -> bool {
+    has(&core.config, Mutant::CommitsDuringLease)
 }

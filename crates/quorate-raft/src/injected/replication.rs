@@ -9,27 +9,25 @@ use crate::{AppendOutcome, Config, EntryId, Index, Message, Mutant, SnapshotMeta
 
 /// Sends a witness the whole log.
 #[inline]
-pub(crate) fn witness_limit(replicator: &Replicator<'_>, end: Index) -> Index {
-    if has(replicator.config, Mutant::WitnessKnowsMost) { replicator.log.last().index } else { end }
+pub(crate) fn sends_witness_all(config: &Config) -> bool {
+    has(config, Mutant::WitnessKnowsMost)
 }
 
 /// Puts the uncapped commit index in a heartbeat, or none.
 #[inline]
-pub(crate) fn heartbeat_commit(replicator: &Replicator<'_>, commit: Index) -> Index {
+pub(crate) fn wrong_heartbeat_commit(replicator: &Replicator<'_>) -> Option<Index> {
     if has(replicator.config, Mutant::HeartbeatCommitsUnmatched) {
-        replicator.commit
-    } else if has(replicator.config, Mutant::HeartbeatWithoutCommit) {
-        Index(0)
+        Some(replicator.commit)
     } else {
-        commit
+        has(replicator.config, Mutant::HeartbeatWithoutCommit).then_some(Index(0))
     }
 }
 
 /// Adopts a heartbeat's commit index whatever the log ends with. Without this, the follower's check
 /// would hide the uncapped index.
 #[inline]
-pub(crate) fn heartbeat_check(core: &Core, matches: bool) -> bool {
-    matches || has(&core.config, Mutant::HeartbeatCommitsUnmatched)
+pub(crate) fn commits_unchecked_log(core: &Core) -> bool {
+    has(&core.config, Mutant::HeartbeatCommitsUnmatched)
 }
 
 /// Never retries a lost append.
@@ -40,33 +38,33 @@ pub(crate) fn skips_retry(config: &Config) -> bool {
 
 /// Never retries a lost probe.
 #[inline]
-pub(crate) fn probe_retry(config: &Config, is_due: bool) -> bool {
-    is_due && !has(config, Mutant::ProbeNotRetried)
+pub(crate) fn skips_probe_retry(config: &Config) -> bool {
+    has(config, Mutant::ProbeNotRetried)
 }
 
 /// Misreads a follower's reply: counts all that was sent, counts a rejection as a match, or rewinds
 /// on any rejection, even a stale one.
 #[inline]
-pub(crate) fn append_outcome(
+pub(crate) fn wrong_outcome(
     config: &Config,
     peer: &mut Progress,
     outcome: AppendOutcome,
-) -> AppendOutcome {
+) -> Option<AppendOutcome> {
     match outcome {
         AppendOutcome::Matched(_) if has(config, Mutant::SentCountsAsMatched) => {
-            AppendOutcome::Matched(peer.next_index.previous())
+            Some(AppendOutcome::Matched(peer.next_index.previous()))
         }
         AppendOutcome::Rejected { hint, .. } if has(config, Mutant::RefusalCountsAsMatch) => {
-            AppendOutcome::Matched(hint.index)
+            Some(AppendOutcome::Matched(hint.index))
         }
         AppendOutcome::Rejected { prev, hint } if has(config, Mutant::OldRefusalRewinds) => {
             peer.become_probe();
             peer.next_index = prev;
             // A rejection at index 0 is always stale, so the real rule leaves the rewind in place.
-            AppendOutcome::Rejected { prev: Index(0), hint }
+            Some(AppendOutcome::Rejected { prev: Index(0), hint })
         }
         AppendOutcome::Matched(_) | AppendOutcome::Rejected { .. } | AppendOutcome::Lost { .. } => {
-            outcome
+            None
         }
     }
 }
@@ -82,15 +80,14 @@ pub(crate) fn before_append(core: &mut Core, prev: EntryId) {
 
 /// Accepts an append whatever the term of the entry before it.
 #[inline]
-pub(crate) fn consistency_check(core: &Core, prev: EntryId, matches: bool) -> bool {
-    matches
-        || (has(&core.config, Mutant::PreviousNotCompared) && prev.index <= core.log.last().index)
+pub(crate) fn ignores_previous_term(core: &Core, prev: EntryId) -> bool {
+    has(&core.config, Mutant::PreviousNotCompared) && prev.index <= core.log.last().index
 }
 
 /// Replaces entries that match, and so truncates all later ones.
 #[inline]
-pub(crate) fn already_held(core: &Core, count: usize) -> usize {
-    if has(&core.config, Mutant::OldAppendTruncates) { 0 } else { count }
+pub(crate) fn wrong_held_count(core: &Core) -> Option<usize> {
+    has(&core.config, Mutant::OldAppendTruncates).then_some(0)
 }
 
 /// Lets the writes of truncated entries count for their replacements.
@@ -109,43 +106,42 @@ pub(crate) fn after_ack(core: &Core, ctx: &mut StepContext<'_>) {
 
 /// Counts the leader's copy before it is durable, or takes any two copies for a quorum.
 #[inline]
-pub(crate) fn quorum_index(core: &Core, lead: &Leadership, reached: Index) -> Index {
+pub(crate) fn wrong_quorum_index(core: &Core, lead: &Leadership) -> Option<Index> {
     if has(&core.config, Mutant::OwnCopyBeforeDurable) {
         let last = core.log.last().index;
-        core.quorum.reached(|node| if node == core.config.id { last } else { lead.match_of(node) })
+        let held = |node| if node == core.config.id { last } else { lead.match_of(node) };
+        Some(core.quorum.reached(held))
     } else if has(&core.config, Mutant::TwoCopiesCommit) {
         let durable = core.durability.durable();
         let best = lead.peers.iter().map(|peer| peer.match_index).max();
-        best.unwrap_or(durable).min(durable)
+        Some(best.unwrap_or(durable).min(durable))
     } else {
-        reached
+        None
     }
 }
 
 /// Commits an entry of an earlier term by counting its copies.
 #[inline]
-pub(crate) fn commit_rule(core: &Core, is_own_term: bool) -> bool {
-    is_own_term || has(&core.config, Mutant::EarlierTermCounted)
+pub(crate) fn counts_old_terms(core: &Core) -> bool {
+    has(&core.config, Mutant::EarlierTermCounted)
 }
 
 /// Emits committed entries before they are locally durable.
 #[inline]
-pub(crate) fn emit_limit(core: &Core, upto: Index) -> Index {
-    if has(&core.config, Mutant::EmittedBeforeDurable) { core.commit } else { upto }
+pub(crate) fn wrong_emit_limit(core: &Core) -> Option<Index> {
+    has(&core.config, Mutant::EmittedBeforeDurable).then_some(core.commit)
 }
 
 /// Accepts a snapshot that ends at or before the commit index.
 #[inline]
-pub(crate) fn snapshot_need(core: &Core, is_needed: bool) -> bool {
-    is_needed || has(&core.config, Mutant::OldSnapshotInstalled)
+pub(crate) fn takes_old_snapshot(core: &Core) -> bool {
+    has(&core.config, Mutant::OldSnapshotInstalled)
 }
 
 /// Keeps the log if it has an entry of any term at the snapshot's last index.
 #[inline]
-pub(crate) fn snapshot_match(core: &Core, last: EntryId, matches: bool) -> bool {
-    matches
-        || (has(&core.config, Mutant::SnapshotMatchedByIndex)
-            && core.log.term_at(last.index).is_some())
+pub(crate) fn matches_snapshot_by_index(core: &Core, last: EntryId) -> bool {
+    has(&core.config, Mutant::SnapshotMatchedByIndex) && core.log.term_at(last.index).is_some()
 }
 
 /// Acknowledges a snapshot before its installation is durable.
