@@ -9,7 +9,7 @@
 //! | `initial_auth` | the changes of `--initial-auth` |
 //! | [`account`] | the port of accountable mode |
 //! | `auto_compaction` | when old revisions are compacted |
-//! | `backup_metrics` | the metrics of scheduled backups |
+//! | `backup_metrics` | the metrics of scheduled and continuous backups |
 //! | `respondent` | the port for the console's questions |
 //!
 //! Left out: consensus, the key space, and the parsing of flags.
@@ -24,7 +24,7 @@ mod initial_auth;
 mod respondent;
 
 pub use auto_compaction::AutoCompactor;
-pub use backup_metrics::BackupMetrics;
+pub use backup_metrics::{ArchiveMetrics, BackupMetrics, RegionArchiveMetrics};
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{

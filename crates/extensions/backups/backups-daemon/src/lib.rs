@@ -25,7 +25,7 @@ use quorate_daemon::{
 use quorate_duties::{HealthReport, codes::CodeList};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_bft_server::BftHandle;
-use quorate_etcd_member::BackupMetrics;
+use quorate_etcd_member::{ArchiveMetrics, BackupMetrics, RegionArchiveMetrics};
 use quorate_etcd_server::ServerConfig;
 
 pub use crate::{
@@ -33,7 +33,7 @@ pub use crate::{
     settings::{ArchiveSettings, BackupSchedule},
 };
 use crate::{
-    archive::{ArchiveMetrics, ArchiveTask, DirectoryFacts, OwnCluster, RegionArchiveMetrics},
+    archive::{ArchiveTask, DirectoryFacts, OwnCluster},
     mounts::Mounts,
     timeline::{Cluster, RaftCluster},
 };

@@ -1,10 +1,13 @@
 //! The overview's figures about a standby and about the archive. They tell no more than `/metrics`,
 //! so any user may see them.
 
+use std::sync::Arc;
+
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_kv::standby::{Phase, StandbyRecord, Verdict};
+use quorate_etcd_member::{ArchiveMetrics, RegionArchiveMetrics};
 use quorate_host::wall_clock_ms;
-use quorate_rpc::metrics::MetricsPage;
+use quorate_rpc::metrics::Gauge;
 use serde_json::{Value, json};
 
 /// The seconds since a time of the wall clock; `None` for the time 0, which means never.
@@ -39,40 +42,81 @@ pub(crate) fn standby(record: &StandbyRecord) -> Value {
     })
 }
 
-/// This member's share of the archive, which only a leader writes.
-#[derive(Debug)]
-pub(crate) struct ArchiveFigures {
-    pub(crate) bases: u64,
-    revision: u64,
-    until_seconds: u64,
-    regions_until_seconds: u64,
+/// The metrics of the archive; `None` without `--archive-to`.
+pub(crate) fn archive_metrics(metrics: &Metrics) -> Option<Arc<ArchiveMetrics>> {
+    let archives = metrics.subsystems.all().iter().any(|subsystem| subsystem.name() == "archive");
+    archives.then(|| metrics.registry.group())
 }
 
-impl ArchiveFigures {
-    /// `None` without `--archive-to`. The metrics' names are promised; their types are private to
-    /// the daemon.
-    pub(crate) fn read(metrics: &Metrics) -> Option<Self> {
-        metrics.subsystems.all().iter().find(|subsystem| subsystem.name() == "archive")?;
-        let mut page = MetricsPage::default();
-        metrics.registry.write(&mut page);
-        let page = page.into_text();
-        let figure = |name: &str| {
-            let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-            page.lines().find_map(value).unwrap_or(0)
-        };
-        Some(Self {
-            bases: figure("quorate_archive_bases_total"),
-            revision: figure("quorate_archive_revision"),
-            until_seconds: figure("quorate_archive_last_success_timestamp_seconds"),
-            regions_until_seconds: figure("quorate_archive_regions_last_success_timestamp_seconds"),
-        })
+/// This member's share of the archive, which only a leader writes. A figure is null until the
+/// member has archived something.
+pub(crate) fn archive(metrics: &Metrics) -> Option<Value> {
+    let keys = archive_metrics(metrics)?;
+    let regions = metrics.registry.group::<RegionArchiveMetrics>();
+    let age = |seconds: &Gauge| age_of(u64::try_from(seconds.get()).ok()?.saturating_mul(1000));
+    let keys_age = age(&keys.until_seconds);
+    Some(json!({
+        "revision": keys_age.map(|_| keys.revision.get().to_string()),
+        "age": keys_age,
+        "regions_age": age(&regions.until_seconds),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_duties::{
+        BackupPart, ClusterSetting, HealthReport, OwnedFile, SpaceUse, Subsystem, UnsafeStep,
+    };
+
+    use super::*;
+
+    struct Archive;
+
+    impl Subsystem for Archive {
+        fn name(&self) -> &'static str {
+            "archive"
+        }
+
+        fn examine(&self, _: &mut HealthReport) {}
+
+        fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
+            Ok(())
+        }
+
+        fn space(&self) -> Option<SpaceUse> {
+            None
+        }
+
+        fn files(&self) -> &'static [OwnedFile] {
+            &[]
+        }
+
+        fn backup(&self) -> Option<BackupPart> {
+            None
+        }
+
+        fn settings(&self) -> Vec<ClusterSetting> {
+            Vec::new()
+        }
     }
 
-    pub(crate) fn to_json(&self) -> Value {
-        json!({
-            "revision": self.revision.to_string(),
-            "age": age_of(self.until_seconds.saturating_mul(1000)),
-            "regions_age": age_of(self.regions_until_seconds.saturating_mul(1000)),
-        })
+    #[test]
+    fn archive_has_no_figure_until_it_is_written() {
+        let metrics = Metrics::default();
+        assert_eq!(archive(&metrics), None);
+        metrics.subsystems.register(Arc::new(Archive));
+        let unwritten = json!({ "revision": null, "age": null, "regions_age": null });
+        assert_eq!(archive(&metrics), Some(unwritten));
+
+        let keys = metrics.registry.group::<ArchiveMetrics>();
+        keys.revision.set(7);
+        keys.until_seconds.set((wall_clock_ms() / 1000 - 3600).cast_signed());
+        let written = archive(&metrics).unwrap();
+        assert_eq!(written["revision"], "7");
+        assert!((3600..7200).contains(&written["age"].as_u64().unwrap()), "{written}");
+        assert!(written["regions_age"].is_null());
+
+        metrics.registry.group::<RegionArchiveMetrics>().until_seconds.set(1);
+        assert!(archive(&metrics).unwrap()["regions_age"].as_u64() > Some(7200));
     }
 }

@@ -14,7 +14,7 @@ use quorate_etcd_member::BackupMetrics;
 use quorate_rpc::metrics::{Families, MetricsPage};
 use serde::{Deserialize, Serialize};
 
-use crate::continuity::ArchiveFigures;
+use crate::continuity::archive_metrics;
 
 /// The events of each kind that are kept, so that a flapping finding displaces no other kind.
 pub(crate) const EVENTS_PER_KIND_MAX: usize = 64;
@@ -100,7 +100,7 @@ impl EventLog {
     /// Records the backups that the metrics have counted since the last call.
     pub fn note_backups(&self, metrics: &Metrics) {
         let scheduled = metrics.registry.group::<BackupMetrics>();
-        let bases = ArchiveFigures::read(metrics).map_or(0, |archive| archive.bases);
+        let bases = archive_metrics(metrics).map_or(0, |archive| archive.bases.get());
         let counts = [scheduled.backups.get(), scheduled.backup_failures.get(), bases];
         let events = [
             (None, "A scheduled backup was written and verified."),

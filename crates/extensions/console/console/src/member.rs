@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Console, SettingInForce, bundle,
-    continuity::ArchiveFigures,
+    continuity::archive,
     flight::Taken,
     hex,
     history::History,
@@ -214,7 +214,7 @@ pub(crate) fn report(
         "catching_up": catching_up,
         "backup_seconds": metrics.registry.group::<BackupMetrics>().backup_seconds.get(),
         "disk_spare_bytes": is_disk_measured.then(|| disk.spare_bytes()),
-        "archive": ArchiveFigures::read(metrics).map(|archive| archive.to_json()),
+        "archive": archive(metrics),
         "links": metrics.peers().iter().map(|(id, peer)| link(*id, peer)).collect::<Value>(),
         "sending_to": under_way(&metrics.snapshots_sending),
         "receiving_from": under_way(&metrics.snapshots_receiving),

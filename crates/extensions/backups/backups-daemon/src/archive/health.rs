@@ -10,50 +10,27 @@ use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
     Subsystem, UnsafeStep, codes::process::NOT_EXAMINED,
 };
-use quorate_etcd_api::metrics::{Counter, Gauge, families};
 use quorate_etcd_archive::{
     Progress,
     codes::{ARCHIVE_FAILING, ARCHIVE_GAP},
 };
+use quorate_etcd_member::ArchiveMetrics;
 use quorate_tasks::{Moment, Runtime};
 
 /// The archive lags if the newest complete round began longer ago than twice the interval and this.
 const LAG_GRACE: Duration = Duration::from_secs(15);
 
-families! {
-    /// The continuous backup. The leader writes it, so take the sum or maximum over all members.
-    pub(crate) struct ArchiveMetrics {
-        /// Segments of changes that this member has archived.
-        "quorate_archive_segments_total" segments: Counter;
-        /// Full copies that this member has archived.
-        "quorate_archive_bases_total" bases: Counter;
-        /// Bytes of those segments and copies.
-        "quorate_archive_written_bytes_total" bytes: Counter;
-        /// Failed attempts to write to the archive.
-        "quorate_archive_failures_total" failures: Counter;
-        /// Times that this member went on archiving after a gap.
-        "quorate_archive_gaps_total" gaps: Counter;
-        /// The last revision that this member has archived.
-        "quorate_archive_revision" revision: Gauge;
-        /// Unix time up to which this member has archived the changes; 0 if it has archived none.
-        "quorate_archive_last_success_timestamp_seconds" until_seconds: Gauge;
-        /// Memory that holds the newest changes for the archive.
-        "quorate_archive_buffer_bytes" buffer_bytes: Gauge;
-    }
+/// Counts what a round has archived.
+pub(super) fn count_progress(metrics: &ArchiveMetrics, before: Progress, after: Progress) {
+    metrics.segments.add(after.segments - before.segments);
+    metrics.bytes.add(after.bytes - before.bytes);
+    metrics.gaps.add(after.gaps - before.gaps);
+    metrics.revision.set(after.position.revision);
+    metrics.until_seconds.set((after.until_ms / 1000).cast_signed());
 }
 
-impl ArchiveMetrics {
-    pub(super) fn count(&self, before: Progress, after: Progress) {
-        self.segments.add(after.segments - before.segments);
-        self.bytes.add(after.bytes - before.bytes);
-        self.gaps.add(after.gaps - before.gaps);
-        self.revision.set(after.position.revision);
-        self.until_seconds.set((after.until_ms / 1000).cast_signed());
-    }
-
-    pub(super) fn note_buffer(&self, bytes: usize) {
-        self.buffer_bytes.set((bytes as u64).cast_signed());
-    }
+pub(super) fn note_buffer(metrics: &ArchiveMetrics, bytes: usize) {
+    metrics.buffer_bytes.set((bytes as u64).cast_signed());
 }
 
 /// The subsystem of a member with `--archive-to`.

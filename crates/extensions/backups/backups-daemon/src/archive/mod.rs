@@ -22,17 +22,16 @@ use quorate_archive_target::{Bounded, Target, TargetUrl};
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Archiver, SEGMENT_BYTES};
 use quorate_etcd_kv::standby::StandbyRefusal;
+use quorate_etcd_member::ArchiveMetrics;
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
 use tokio::sync::oneshot;
 
+pub(crate) use self::own_cluster::OwnCluster;
 use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
 pub(super) use self::{
     directory_facts::{DirectoryFacts, PeerAddress},
     retention_record::maintain_retention_record,
-};
-pub(crate) use self::{
-    health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics,
 };
 use quorate_assembly::{Ports, Process};
 use quorate_host::milliseconds;
@@ -233,7 +232,7 @@ impl Segments {
                 continue;
             }
             let is_standby = self.shared.is_standby();
-            self.shared.metrics.note_buffer(self.member.buffer_bytes());
+            health::note_buffer(&self.shared.metrics, self.member.buffer_bytes());
             if leader.is_some() && !is_standby && !is_learner {
                 self.member.dating.check_lag(commit_index).await;
             } else {
@@ -314,7 +313,7 @@ impl Segments {
             let error = format!("{:#}", anyhow::Error::new(error));
             tracing::warn!(error, "this member's newest changes were not archived");
         }
-        self.shared.metrics.count(before, self.archiver.progress());
+        health::count_progress(&self.shared.metrics, before, self.archiver.progress());
     }
 
     async fn lead(&mut self, leading: &mut Leading) {
@@ -323,7 +322,7 @@ impl Segments {
         leading.round = Some(begun);
         let outcome = self.round(leading).await;
         self.shared.retention_record.note_round(&self.archiver);
-        self.shared.metrics.count(before, self.archiver.progress());
+        health::count_progress(&self.shared.metrics, before, self.archiver.progress());
         *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
         let failure = outcome.err().map(|error| format!("{error:#}"));
         match &failure {

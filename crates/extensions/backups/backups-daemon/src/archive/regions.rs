@@ -13,7 +13,8 @@ use std::{
 use anyhow::{Context, ensure};
 use quorate_archive_target::Target;
 use quorate_cli_common::datadir::PENDING_REGIONS;
-use quorate_etcd_api::metrics::{Counter, Gauge, Metrics, families};
+use quorate_etcd_api::metrics::Metrics;
+use quorate_etcd_member::RegionArchiveMetrics;
 use quorate_etcd_server::ServerConfig;
 use quorate_host::milliseconds;
 use quorate_tasks::{Job, Moment, Runtime};
@@ -32,16 +33,6 @@ const BASE_PAUSE_MAX: Duration = Duration::from_mins(10);
 const EXPIRE_PAUSE: Duration = Duration::from_mins(1);
 /// The target's listing is compared with the chain once in this many rounds.
 const CHECK_ROUNDS: u64 = 30;
-
-families! {
-    /// The continuous backup of regions. The leader writes it.
-    pub(crate) struct RegionArchiveMetrics {
-        /// Bytes of the regions' increments and full copies that this member has archived.
-        "quorate_archive_regions_written_bytes_total" bytes: Counter;
-        /// Unix time up to which this member has archived the regions; 0 if it has archived none.
-        "quorate_archive_regions_last_success_timestamp_seconds" until_seconds: Gauge;
-    }
-}
 
 /// Starts the thread, which idles while the cluster has no stores. Returns its way to the cluster.
 pub(super) fn begin(
