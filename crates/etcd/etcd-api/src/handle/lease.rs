@@ -211,6 +211,7 @@ pub(crate) async fn time_to_live_with_permit(
     };
     front.permit_stored(&request, may_ask).await?;
     let mut known = if front.lease_clock().is_some() {
+        // The time is read from this member's state, which must have every acknowledged renewal.
         front.read_barrier().await?;
         let stored = |front: &Front, id: &i64| {
             front.lease_clock().map_or(Ok(None), |clock| clock.stored_time_to_live(*id))
@@ -219,9 +220,12 @@ pub(crate) async fn time_to_live_with_permit(
     } else {
         ask_leader(front, 1, front.backend.lease_time_to_live(id)).await?
     };
+    // Either wait may have taken seconds, in which the user may have been deleted.
     front.check_user()?;
     let mut keys = PermittedResponse { response: Vec::new(), permit: None };
     if request.keys && known.is_some() {
+        // The leader's answer does not show that this member has applied the grant, or the puts
+        // that attached the keys.
         front.read_barrier().await?;
         let begin = || {
             let reader = front.permitted(|_| Ok(()))?;
@@ -235,6 +239,8 @@ pub(crate) async fn time_to_live_with_permit(
             }))
         };
         keys = front.short_or_long(begin).await?;
+        // A lease that has ended since its time was read has no keys either, and must not be
+        // reported as alive and empty.
         if keys.response.is_empty() && !front.look_up(&[id][..], ended_leases).await??.is_empty() {
             known = None;
         }

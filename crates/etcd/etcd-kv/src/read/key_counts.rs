@@ -96,8 +96,8 @@ impl KeyCounts {
     /// Records that every key of `range`, at least one, is deleted at `revision`.
     pub(crate) fn emptied(&self, range: &IndexRange, revision: i64) {
         let mut spans = self.spans();
-        let (unknown, empty) =
-            [None, Some(0)].map(|keys| CountedSpan { since: revision, keys }).into();
+        let unknown = CountedSpan { since: revision, keys: None };
+        let empty = CountedSpan { since: revision, keys: Some(0) };
         *spans.around(&range.low).1 = unknown;
         let bounds = (Excluded(&range.low[..]), range.high.as_deref().map_or(Unbounded, Excluded));
         // The last span that begins inside the range may extend beyond it.

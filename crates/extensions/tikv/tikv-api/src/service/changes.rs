@@ -6,6 +6,7 @@ use quorate_tikv_proto::{
     changes::{ChangesRequest, ChangesResponse, JournalCursor, MarkRequest, SPACES},
     errorpb,
 };
+use quorate_tikv_region::RegionId;
 use quorate_tikv_store::RegionError;
 use quorate_tikv_txn::{ChangeReader, KeySpan, KvMethod, KvResponse, Query, is_change_row};
 
@@ -44,21 +45,22 @@ impl TikvStore {
             Ok(route) => route,
             Err(error) => return Ok(retry(error)),
         };
-        let refused =
-            |refusal: Refusal| refused(refusal.into_response(KvMethod::Scan, route.region));
         let view =
             self.leader_view(route, &Query::covering(to_ts, Bytes::new(), Bytes::new())).await;
+        // The safe point is read after the view is taken. It only rises, so if it has not passed
+        // `from_ts` now, the view has lost no later version to garbage collection. It comes before
+        // the view's own refusal, since no retry can succeed once it has passed.
         let passed_safe_point = self.agent.announced_safe_point();
         if passed_safe_point > from_ts {
             return Ok(ChangesResponse { passed_safe_point, ..ChangesResponse::default() });
         }
         let view = match view {
             Ok(view) => view,
-            Err(refusal) => return refused(refusal),
+            Err(refusal) => return refused(refusal, route.region),
         };
         let range = span_of(&view.region);
         if !range.contains(&scope.start) {
-            return refused(RegionError::EpochChanged(Vec::new()).into());
+            return refused(RegionError::EpochChanged(Vec::new()).into(), route.region);
         }
         let journal = self.handle.journal();
         let since = self.own_generation(cursor);
@@ -81,9 +83,9 @@ impl TikvStore {
             }
             Some(Err(error)) => {
                 tracing::debug!(region = %route.region, %error, "a read of changes failed");
-                refused(RegionError::Damaged.into())
+                refused(RegionError::Damaged.into(), route.region)
             }
-            None => refused(RegionError::Overloaded.into()),
+            None => refused(RegionError::Overloaded.into(), route.region),
         }
     }
 
@@ -99,7 +101,8 @@ fn retry(error: Box<errorpb::Error>) -> ChangesResponse {
 }
 
 /// Translates the refusal of the scan that stands for a read of changes.
-fn refused(response: KvResponse) -> Result<ChangesResponse, Status> {
+fn refused(refusal: Refusal, region: RegionId) -> Result<ChangesResponse, Status> {
+    let response = refusal.into_response(KvMethod::Scan, region);
     if response.has_met_lock() {
         return Ok(retry(described("a prewrite is in flight".into()).into()));
     }
