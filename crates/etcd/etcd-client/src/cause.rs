@@ -204,6 +204,13 @@ pub fn is_promoted_standby(fault_text: &str) -> bool {
     fault_text.starts_with("etcd promoted the standby, which is no full member")
 }
 
+/// The size of the cluster that a member is founding, if it has refused a call for that reason. Its
+/// tag says only that it is catching up.
+pub fn founding_members(message: &str) -> Option<usize> {
+    let (_, rest) = message.split_once("member is catching up: it is founding a cluster of ")?;
+    rest.split_once(" members")?.0.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -272,6 +279,16 @@ mod tests {
             assert_eq!(Cause::of(&status), cause, "{message}");
         }
         assert_eq!(tag(&Status::failed_precondition("reworded")), None);
+    }
+
+    #[test]
+    fn founding_member_names_the_size_of_its_cluster() {
+        let members = |why| founding_members(&format!("etcdserver: member is catching up: {why}"));
+        assert_eq!(
+            members("it is founding a cluster of 13 members, and knows no leader"),
+            Some(13)
+        );
+        assert_eq!(members("it knows no leader"), None);
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
     } else if status.leader().is_some() {
         format!("it has applied the log up to index {}", status.applied())
     } else if let Some(count) = initial_members(shared) {
-        // The Helm chart's start script looks for these words.
+        // Clients read these words, with `cause::founding_members`.
         format!("it is founding a cluster of {count} members, and knows no leader")
     } else {
         "it knows no leader".to_owned()

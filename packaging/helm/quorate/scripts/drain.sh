@@ -1,27 +1,23 @@
-# shellcheck shell=sh disable=SC2153
+# shellcheck shell=sh disable=SC2153,SC2154
 # What shrink.sh does about stores. A store is named by its id: one that lost its volume leaves two at one address.
 
 # Sets $stores to lines of "id state stays|goes address", for the stores of this release that are not retired.
 read_stores() {
-    if ! stores=$(quorate ctl store list 2>&1); then
-        case $stores in
-            *"does not serve TiKV's API"*) stores= ;;
-            *) echo "$stores" >&2 && return 1 ;;
-        esac
+    if ! list_stores; then
+        [ "$cause" = no-store ] || return 1
+        listed=
     fi
-    stores=$(echo "$stores" | awk -F ', ' -v set="$SET_NAME" -v members="$MEMBERS_DOMAIN" -v stores="$STORES_DOMAIN" \
+    stores=$(echo "$listed" | awk -v set="$SET_NAME" -v members="$MEMBERS_DOMAIN" -v stores="$STORES_DOMAIN" \
         -v member_count="$REPLICAS" -v store_count="$STORES" '
         function ordinal(prefix, domain,    n) {
-            n = substr(field["address"], length(prefix) + 1) + 0
-            return field["address"] == prefix n "." domain ":2379" ? n : -1
+            n = substr($3, length(prefix) + 1) + 0
+            return $3 == prefix n "." domain ":2379" ? n : -1
         }
         {
-            split("", field)
-            for (i = 2; i <= NF; i++) { split($i, pair, " "); field[pair[1]] = pair[2] }
             member = ordinal(set "-", members)
             store = ordinal(set "-store-", stores)
-            if (field["state"] != "Tombstone" && (member >= 0 || store >= 0))
-                print $1, field["state"], (member >= member_count || store >= store_count ? "goes" : "stays"), field["address"]
+            if (member >= 0 || store >= 0)
+                print $1, $2, (member >= member_count || store >= store_count ? "goes" : "stays"), $3
         }')
 }
 
@@ -60,20 +56,31 @@ drain_surplus() {
     done
 }
 
+# An image from before the stores has no such verb, and ends with a status of wrong usage.
+image_lacks_stores() {
+    status=0
+    quorate ctl store --help >/dev/null 2>&1 || status=$?
+    [ "$status" -eq 1 ] || [ "$status" -eq 2 ]
+}
+
+# Below feature level 4, a member with --tikv only waits to open its store.
+level_lacks_stores() (
+    ask upgrade status || true
+    case $(field FeatureLevel) in [0-3]) ;; *) return 1 ;; esac
+)
+
 # Without tikv.enabled the stores' pods go undrained, so this succeeds only on an answer that rules stores out.
 has_no_stores() {
-    if answer=$(quorate ctl store list 2>&1) || echo "$answer" | grep -q "TiKV's API has no users"; then
+    if ask store list || [ "$cause" = store-denies-client ]; then
         say "the members have stores, and would refuse to start without them: set tikv.enabled"
         exit 1
     fi
-    case $answer in
-        *"does not serve TiKV's API"* | *"is at feature level"*) ;;
-        # An image from before the stores has no such command.
-        *"unrecognized subcommand"* | *"unknown command"*) ;;
-        # --host-whitelist refuses the question on every member, with or without a store.
-        *"HTTP status 421"*) ;;
-        *) say "waiting to learn whether there are stores: $answer" && return 1 ;;
-    esac
+    # --host-whitelist refuses the question on every member, with or without a store.
+    if [ "$cause" = no-store ] || [ "$cause" = host-not-listed ] || image_lacks_stores || level_lacks_stores; then
+        return 0
+    fi
+    say "waiting to learn whether there are stores: $answer"
+    return 1
 }
 
 # Succeeds once every store that stays is up, and every other is retired.
@@ -83,7 +90,7 @@ stores_are_settled() {
         return
     fi
     if ! read_stores; then
-        say "waiting for the list of stores"
+        say "waiting for the list of stores: $answer"
         return 1
     fi
     remaining_stores_are_up && drain_surplus

@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2154
+# shellcheck shell=sh disable=SC2154,SC2030,SC2031
 # Decides whether this pod restarts, founds, joins or replaces a member, and then becomes the server.
 # Any step may be cut short: the next start reads the membership again and goes on from there.
 # Under the name restore.sh it only fills an empty volume from a backup, in an init container, which no probe cuts short.
@@ -40,25 +40,26 @@ restarts() {
 }
 
 # Whether pod 0 is founding or has restored a cluster of this size, in which this pod has yet to run.
-is_expected() {
+is_expected() (
+    export ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379"
     # A founder has no majority to log in with. A restored pod 0 has, and may have users.
-    if ! members=$(ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379" \
-        ETCDCTL_USER="${RESTORE_FROM:+${ETCDCTL_USER:-}}" ETCDCTL_PASSWORD="${RESTORE_FROM:+${ETCDCTL_PASSWORD:-}}" \
-        quorate ctl member list --consistency=s --command-timeout=30s 2>&1); then
+    export ETCDCTL_USER="${RESTORE_FROM:+${ETCDCTL_USER:-}}" ETCDCTL_PASSWORD="${RESTORE_FROM:+${ETCDCTL_PASSWORD:-}}"
+    if ! ask member list --consistency=s --command-timeout=30s; then
         # Until it has a majority, pod 0 refuses the call and says why.
-        case $members in *"it is founding a cluster of $FOUNDERS members"*) return 0 ;; esac
-        echo "$members" >&2
+        [ "$cause" != "founding-$FOUNDERS" ] || return 0
+        echo "$answer" >&2
         return 1
     fi
+    members=$(quorate ctl member list --consistency=s --command-timeout=30s) || return 1
     [ "$(echo "$members" | wc -l)" -eq "$FOUNDERS" ] &&
         { [ "$(member_column "$ordinal" 3)" = "$ETCD_NAME" ] || [ "$(member_column "$ordinal" 6)" = true ]; } &&
         [ -z "$(member_column "$ordinal" 5)" ]
-}
+)
 
 # Whether only pod 0 restores, and the others join it. For an earlier feature level or release, each founder restores the same moment.
 restores_once() {
     ! printf '%s' "$RESTORE_ARGS" | tr '\n' = | grep -Eq -e '--feature-level=[0-7](=|$)' &&
-        quorate backup restore --help | grep -q -e --others-join
+        quorate backup restore --others-join --help >/dev/null 2>&1
 }
 
 # The result is a new cluster, which refuses a pod with an earlier volume.

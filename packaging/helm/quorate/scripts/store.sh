@@ -16,11 +16,11 @@ if [ -e "$ETCD_DATA_DIR/joined-store/retired" ]; then
     mv -T "$ETCD_DATA_DIR" "$ETCD_DATA_DIR.removed"
 fi
 
-until listed=$(quorate ctl store list); do
-    say "waiting for members that serve TiKV's API"
+until list_stores; do
+    say "waiting for members that serve TiKV's API: $answer"
     sleep 1
 done
-known=$(echo "$listed" | awk -F ', ' -v address=", address $ETCD_NAME.$STORES_DOMAIN:2379," 'index($0, address) && !/state Tombstone/ { print $1 }')
+known=$(echo "$listed" | awk -v address="$ETCD_NAME.$STORES_DOMAIN:2379" '$3 == address { print $1 }')
 
 if [ ! -e "$ETCD_DATA_DIR/joined-store" ]; then
     for id in $known; do

@@ -9,7 +9,10 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_ctl::{
-    client::{pd_http::PdHttp, session::Session},
+    client::{
+        pd_http::{PdError, PdHttp},
+        session::Session,
+    },
     print::PdListing,
 };
 use serde::Deserialize;
@@ -108,7 +111,11 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
     let pd = PdHttp::connect(session).await?;
     let (store, verb, waits) = match verb {
         StoreVerb::List { names } => {
-            let (stores, json) = list(&pd).await?;
+            let (stores, json) = list(&pd).await.inspect_err(|error| {
+                if let Some(cause) = error.downcast_ref().and_then(cause_of) {
+                    session.show_cause(cause);
+                }
+            })?;
             let row = |Entry { store, status }| {
                 let Meta { id, name, address, state_name } = store;
                 let [id, regions, leaders] =
@@ -158,6 +165,17 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
 async fn list(pd: &PdHttp) -> anyhow::Result<(Vec<Entry>, Value)> {
     let json: Value = pd.get("stores").await?;
     Ok((Stores::deserialize(&json).context("read PD's list of stores")?.stores, json))
+}
+
+/// The name of a refusal that waiting does not end.
+fn cause_of(error: &PdError) -> Option<&'static str> {
+    match error {
+        PdError::NotServed => Some("no-store"),
+        // Only the gate in front of a store responds with this.
+        PdError::Rejected { status: 403, .. } => Some("store-denies-client"),
+        PdError::Rejected { status: 421, .. } => Some("host-not-listed"),
+        PdError::Rejected { .. } => None,
+    }
 }
 
 /// The ids of the stores with these names or addresses. A number is always an id.
@@ -234,6 +252,14 @@ async fn await_retirement(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_lasting_refusals_have_a_cause() {
+        let cause = |status| cause_of(&PdError::Rejected { status, text: String::new() });
+        assert_eq!(cause_of(&PdError::NotServed), Some("no-store"));
+        assert_eq!([403, 421].map(cause), ["store-denies-client", "host-not-listed"].map(Some));
+        assert_eq!([404, 503].map(cause), [None; 2]);
+    }
 
     #[test]
     fn store_is_found_by_id_name_or_address_unless_that_is_ambiguous() {

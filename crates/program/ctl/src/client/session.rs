@@ -199,6 +199,17 @@ impl Session {
         print::show(self.format, self.global.hex, answer)
     }
 
+    /// Under `-w fields`, prints the `cause` of a failure as a field. Scripts decide by it, so a
+    /// released cause never changes.
+    pub fn show_cause(&self, cause: &str) {
+        if self.format == Format::Fields && self.program == Program::Quorate {
+            let mut out = print::Lines::new(false);
+            out.quoted("Cause", cause.as_bytes());
+            // The failure itself is reported next, and matters more than a closed output.
+            _ = out.flush();
+        }
+    }
+
     /// Connects to the first endpoint that responds. Under the name `etcdctl` it starts at a random
     /// endpoint, as etcdctl does.
     ///

@@ -31,7 +31,7 @@ use super::{
 };
 use crate::TikvSettings;
 
-/// The chart's drain matches the words up to "users".
+/// The Helm charts of 0.5.0 and earlier match the words up to "users".
 const NO_CERTIFICATE: &str = "authentication is on, and TiKV's API has no users but those of \
                               certificates: it needs a required client certificate \
                               (--client-cert-auth), or --tikv-without-auth while tikv-auth is off";

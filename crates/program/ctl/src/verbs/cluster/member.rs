@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use prost::Message;
 use quorate_cli_common::CliError;
+use quorate_etcd_client::cause;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use quorate_raft::NodeId;
 use serde::Serialize;
@@ -62,7 +63,11 @@ pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Result<(), CliEr
 
 async fn list(session: &Session, args: &ListArgs) -> Result<(), CliError> {
     let linearizable = !is_serializable(&args.consistency)?;
-    let answer = session.unary(&MemberListRequest { linearizable }).await?;
+    let answer = session.unary(&MemberListRequest { linearizable }).await.inspect_err(|error| {
+        if let Some(count) = cause::founding_members(&error.text) {
+            session.show_cause(&format!("founding-{count}"));
+        }
+    })?;
     session.show(&List { answer, hex: session.global.hex })
 }
 
