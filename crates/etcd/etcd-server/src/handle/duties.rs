@@ -116,7 +116,8 @@ impl Subsystem for KeySpace {
             format!("Member {} has started on an old copy of its data directory.", it.name)
         });
         let losses = losses.into_iter().chain(copies).map(|it| ENTRIES_LOST.finding(Warning, it));
-        report.check("agreement of the logs", conflicts.chain(losses));
+        let foreign = crate::shared::old_copy::foreign_findings(&handle.0.old_copy);
+        report.check("agreement of the logs", conflicts.chain(foreign).chain(losses));
         let restore = crate::unfinished_restore::findings(&handle.0);
         if !restore.is_empty() {
             report.check("the restore", restore);

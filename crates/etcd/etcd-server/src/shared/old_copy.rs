@@ -1,5 +1,6 @@
 //! The server's side of the host's [guard](OldCopyGuard) against an old copy of the directory.
 
+use quorate_duties::{HealthFinding, Severity, codes::members::LOG_CONFLICT};
 use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_host::{GuardSettings, GuardedProgram, OldCopyGuard};
 use quorate_node::PeerMessage;
@@ -29,6 +30,23 @@ pub(crate) fn open(guard: &OldCopyGuard, config: &ServerConfig, me: NodeId) -> a
         answering_version: Some(ANSWERING_VERSION),
         writes_in_jobs: true,
         bears_damage: true,
+    })
+}
+
+/// A finding for each peer that has run in a second cluster with the same ids.
+pub(crate) fn foreign_findings(
+    guard: &OldCopyGuard,
+) -> impl Iterator<Item = HealthFinding> + use<> {
+    guard.foreign_peers().into_iter().map(|(peer, member)| {
+        let what = format!(
+            "Member {:x} has another log, and is ignored: member {:x} was restored or wiped, and \
+             began a second cluster with the same ids. Both may have acknowledged writes.",
+            peer.0, member.0
+        );
+        LOG_CONFLICT.finding(Severity::Critical, what).with_remedy(
+            "Stop the members, and save each side with `quorate backup save --data-dir`. Then \
+             restore the side that you want to keep with --others-join.",
+        )
     })
 }
 

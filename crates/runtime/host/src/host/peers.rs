@@ -164,6 +164,8 @@ impl Host {
         if peer_info.command_version < self.config.command_versions.0 {
             return Admission::Unavailable;
         }
+        // Before the contact is stored, or a second connection might pass the gate meanwhile.
+        self.await_if_late(peer);
         match self.admission.admits(peer, peer_info, || self.report_command_version()) {
             Ok(true) => Admission::Admitted,
             Ok(false) => Admission::OtherDirectory,

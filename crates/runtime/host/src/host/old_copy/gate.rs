@@ -17,6 +17,15 @@ pub(super) struct Gate {
     pub(super) is_shut: bool,
     /// The peers that may know an earlier run, and have not confirmed this start.
     pub(super) awaited: BTreeMap<NodeId, Held>,
+    /// The peers of another cluster with the same ids, each with the member that both have had.
+    pub(super) foreign: BTreeMap<NodeId, NodeId>,
+}
+
+impl Gate {
+    /// Whether any message may have to be held or dropped.
+    pub(super) fn is_active(&self) -> bool {
+        self.is_shut || !self.awaited.is_empty() || !self.foreign.is_empty()
+    }
 }
 
 /// The messages of one awaited peer.

@@ -9,6 +9,11 @@
 //! start. By then the peer has stored it, and an old copy has learnt what it is. A copy may be
 //! older than a peer's membership, and refuse that peer. The peer then sends its *evidence* behind
 //! the handshake.
+//!
+//! A member that was wiped or restored again has forgotten too, and may form a second cluster with
+//! the same ids, together with members that never met it. The two majorities share a member, and
+//! their logs commit different directories for it. So statements also show the committed
+//! directories, and a peer that contradicts them gets no message through.
 
 mod gate;
 mod record;
@@ -17,7 +22,7 @@ mod statement;
 mod tests;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{
         Arc, OnceLock,
@@ -30,7 +35,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_node::PeerMessage;
+use quorate_node::{DirectoryId, PeerMessage};
 use quorate_raft::{GroupId, Mono, NodeId};
 
 use self::{
@@ -101,6 +106,35 @@ pub(crate) struct GuardState {
     writer: Mutex<Writer>,
     /// The finding that this is an old copy, and its time.
     found: OnceLock<(OldCopy, Mono)>,
+}
+
+impl GuardState {
+    fn change_gate<T>(&self, change: impl FnOnce(&mut Gate) -> T) -> T {
+        let mut gate = self.gate.lock();
+        let outcome = change(&mut gate);
+        self.is_gated.store(gate.is_active(), SeqCst);
+        outcome
+    }
+}
+
+impl Host {
+    /// The directories of the initial members, as far as the log has committed them.
+    fn founders(&self) -> Vec<(NodeId, DirectoryId)> {
+        let agreed = |member: &NodeId| Some((*member, self.admission.agreed(*member)?));
+        self.identity.members.keys().filter_map(agreed).collect()
+    }
+
+    /// Holds the messages of `peer` until its statement, if it is an initial member that this one
+    /// has run without. It may have run in another cluster meanwhile.
+    pub(super) fn await_if_late(&self, peer: NodeId) {
+        if self.old_copy.settings.get().is_some()
+            && self.identity.members.contains_key(&peer)
+            && self.admitted_peers().iter().all(|(met, _)| *met != peer)
+            && !self.founders().is_empty()
+        {
+            self.old_copy.change_gate(|gate| _ = gate.awaited.entry(peer).or_default());
+        }
+    }
 }
 
 /// Lets one thread at a time write the file.
@@ -204,7 +238,7 @@ impl OldCopyGuard {
 
     fn hold(&self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let mut gate = self.state().gate.lock();
-        if gate.is_shut {
+        if gate.is_shut || gate.foreign.contains_key(&from) {
             return None;
         }
         let Some(held) = gate.awaited.get_mut(&from) else { return Some(message) };
@@ -242,12 +276,47 @@ impl OldCopyGuard {
 
     fn send_statement(&self, to: NodeId, wants_reply: bool) {
         let statement = self.state().record.lock().statement(to, wants_reply);
-        self.0.send(to, statement.encode());
+        self.0.send(to, Statement { founders: self.0.founders(), ..statement }.encode());
+    }
+
+    /// Drops all further messages of `peer` if its log has committed another directory for one of
+    /// the initial members. One log commits only one, so this never cuts a member off its cluster.
+    fn compare_founders(
+        &self,
+        program: &dyn GuardedProgram,
+        peer: NodeId,
+        theirs: &[(NodeId, DirectoryId)],
+    ) {
+        let differs = |(member, own): &(NodeId, DirectoryId)| {
+            theirs.iter().any(|(other, directory)| other == member && directory != own)
+        };
+        let Some((member, _)) = self.0.founders().into_iter().find(differs) else { return };
+        let earlier = self.change_gate(|gate| {
+            gate.awaited.remove(&peer);
+            gate.foreign.insert(peer, member)
+        });
+        if earlier.is_none() {
+            tracing::error!(
+                peer = program.peer_name(peer),
+                member = program.peer_name(member),
+                "the peer has another log, and is ignored: a member was restored or wiped, and \
+                 began a second cluster. See `quorate ctl doctor`"
+            );
+        }
+    }
+
+    /// The peers whose logs are those of another cluster with the same ids, each with the member
+    /// that ran in both, from different directories.
+    pub fn foreign_peers(&self) -> BTreeMap<NodeId, NodeId> {
+        self.state().gate.lock().foreign.clone()
     }
 
     fn take_statement(&self, program: &dyn GuardedProgram, sender: NodeId, statement: Statement) {
-        let Statement { wants_reply, starts, known } = statement;
+        let Statement { wants_reply, starts, known, founders } = statement;
         let is_on = self.state().settings.get().is_some();
+        if is_on {
+            self.compare_founders(program, sender, &founders);
+        }
         let mut record = self.state().record.lock();
         if is_on && known.is_some_and(|known| !known.is_within(&record.shown.own)) {
             drop(record);
@@ -311,10 +380,7 @@ impl OldCopyGuard {
     }
 
     fn change_gate<T>(&self, change: impl FnOnce(&mut Gate) -> T) -> T {
-        let mut gate = self.state().gate.lock();
-        let outcome = change(&mut gate);
-        self.state().is_gated.store(gate.is_shut || !gate.awaited.is_empty(), SeqCst);
-        outcome
+        self.state().change_gate(change)
     }
 
     /// The leader of `group` has shown that a log from before this start lacks acknowledged
@@ -383,6 +449,11 @@ impl OldCopyGuard {
             }
             self.greet(peer);
         }
+        // After a start, the log may be applied later than the first statements are sent.
+        let founders = self.0.founders().len();
+        if std::mem::replace(&mut self.state().record.lock().founders, founders) != founders {
+            self.0.admitted_peers().into_iter().for_each(|(peer, _)| self.greet(peer));
+        }
         if self.prepare_step(now) {
             self.request_write();
         }
@@ -399,7 +470,10 @@ impl OldCopyGuard {
         drop(record);
         let peers: BTreeSet<_> = self.0.admitted_peers().iter().map(|it| it.0).collect();
         let is_watched = peers.iter().any(|peer| self.takes_statements(*peer));
-        self.change_gate(|gate| gate.awaited.retain(|peer, _| peers.contains(peer)));
+        self.change_gate(|gate| {
+            gate.awaited.retain(|peer, _| peers.contains(peer));
+            gate.foreign.retain(|peer, _| peers.contains(peer));
+        });
         let mut record = state.record.lock();
         record.stepped_at = now;
         record.is_step_due |= state.log_was_synced.swap(false, Relaxed);

@@ -27,6 +27,8 @@ pub(super) struct Record {
     new_starts: BTreeMap<NodeId, Generation>,
     /// The peers whose last start was on an old copy.
     pub(super) old_peers: BTreeSet<NodeId>,
+    /// The number of committed directories of initial members at the last tick.
+    pub(super) founders: usize,
 }
 
 /// The content of one write.
@@ -39,7 +41,7 @@ pub(super) struct Draft {
 impl Record {
     pub(super) fn statement(&self, to: NodeId, wants_reply: bool) -> Statement {
         let known = self.shown.peers.get(&to).copied();
-        Statement { wants_reply, starts: self.shown.own.clone(), known }
+        Statement { wants_reply, starts: self.shown.own.clone(), known, founders: Vec::new() }
     }
 
     /// Notes a peer's starts, and returns whether the newest has to be written. Starts that lack

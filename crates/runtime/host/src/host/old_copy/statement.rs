@@ -3,6 +3,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_node::{DirectoryId, PeerMessage};
+use quorate_raft::NodeId;
 
 use crate::datadir::Generation;
 
@@ -17,6 +18,8 @@ pub(super) struct Statement {
     pub(super) starts: Vec<Generation>,
     /// The newest generation that the sender knows of the receiver.
     pub(super) known: Option<Generation>,
+    /// The directories of the sender's initial members, as far as its log has committed them.
+    pub(super) founders: Vec<(NodeId, DirectoryId)>,
 }
 
 impl Statement {
@@ -28,6 +31,10 @@ impl Statement {
         let mut body = vec![KIND, self.wants_reply.into()];
         Generation::encode_list(&self.starts, &mut body);
         Generation::encode_list(self.known.as_slice(), &mut body);
+        for (member, directory) in &self.founders {
+            body.put_u64_le(member.0);
+            body.put_u64_le(directory.0);
+        }
         PeerMessage::ServiceRequest { id: 0, body: body.into() }
     }
 
@@ -35,7 +42,12 @@ impl Statement {
         let ([KIND, flag @ (0 | 1)], mut rest) = body.split_first_chunk()? else { return None };
         let starts = Generation::decode_list(&mut rest)?;
         let known = Generation::decode_list(&mut rest)?.pop();
-        rest.is_empty().then_some(Self { wants_reply: *flag == 1, starts, known })
+        let mut founders = Vec::new();
+        while !rest.is_empty() {
+            let member = NodeId(rest.try_get_u64_le().ok()?);
+            founders.push((member, DirectoryId(rest.try_get_u64_le().ok()?)));
+        }
+        Some(Self { wants_reply: *flag == 1, starts, known, founders })
     }
 }
 

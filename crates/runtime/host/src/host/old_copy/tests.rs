@@ -73,7 +73,7 @@ impl Guarded {
     }
 
     fn hear(&self, starts: Vec<Generation>, known: Option<Generation>) {
-        let statement = Statement { wants_reply: true, starts, known };
+        let statement = Statement { wants_reply: true, starts, known, founders: Vec::new() };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
     }
 
@@ -328,4 +328,53 @@ fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
         one.run_jobs();
         assert!(one.end().unwrap().is_stored);
     }
+}
+
+#[test]
+fn late_founder_is_held_and_ignored_if_its_log_has_another_directory() {
+    for (theirs, is_foreign) in [(0, false), (1, true)] {
+        let one = Guarded::off(&MemoryVfs::new());
+        one.guard.open(settings()).unwrap();
+        one.guard.count_start(1).unwrap();
+        let host = &one.process.host;
+        let me = host.identity.me;
+        let own = host.peer_info().directory;
+        host.learn_directories([(me, own)]).unwrap();
+        one.meet(ANSWERS);
+        assert!(!one.passes_message());
+        assert_eq!(one.said().pop().unwrap().founders, [(me, own)]);
+
+        let founders = vec![(me, DirectoryId(own.0 ^ theirs)), (TWO, DirectoryId(9))];
+        let known = Some(one.shown());
+        let statement = Statement { wants_reply: false, starts: starts(&[7]), known, founders };
+        assert_eq!(one.guard.screen(&one, TWO, statement.encode()), None);
+        one.meet(ANSWERS);
+        one.tick_after(Duration::from_mins(1));
+        assert_eq!(one.guard.foreign_peers().get(&TWO), is_foreign.then_some(&me));
+        assert_eq!(*one.delivered.lock(), usize::from(!is_foreign));
+        assert_eq!(one.passes_message(), !is_foreign);
+    }
+}
+
+#[test]
+fn directories_that_are_applied_later_are_shown_once() {
+    let one = Guarded::start(&MemoryVfs::new(), 1);
+    let founders = [(TWO, DirectoryId(9))];
+    one.process.host.learn_directories(founders).unwrap();
+    for _ in 0..2 {
+        one.tick_after(Duration::from_millis(1));
+    }
+    let said = one.said();
+    assert!(said.len() == 1 && said[0].wants_reply && said[0].founders == founders, "{said:?}");
+}
+
+#[test]
+fn statement_has_its_documented_bytes() {
+    let founders = vec![(NodeId(3), DirectoryId(4))];
+    let statement = Statement { wants_reply: true, starts: Vec::new(), known: None, founders };
+    let bytes = [vec![32, 1], [0_u64, 0, 3, 4].map(u64::to_le_bytes).concat()].concat();
+    let body = bytes.clone().into();
+    assert_eq!(statement.encode(), PeerMessage::ServiceRequest { id: 0, body });
+    assert_eq!(Statement::decode(&bytes), Some(statement));
+    assert_eq!(Statement::decode(&bytes[..bytes.len() - 1]), None);
 }
