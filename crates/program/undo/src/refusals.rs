@@ -16,15 +16,28 @@ pub struct Surroundings {
     pub unreadable: Option<String>,
     /// It is a volume that is erased without its claim, and the claim is absent.
     pub lacks_claim: bool,
+    /// How one of Kubernetes' controllers would erase a volume to match it.
+    pub erasure: Option<String>,
 }
 
 /// Why an object must not be written. A caller that has not read its surroundings may write none.
 pub fn refusal(surroundings: Option<Surroundings>) -> Option<String> {
-    let Some(Surroundings { lacks_owner, unreadable, lacks_claim }) = surroundings else {
+    let Some(Surroundings { lacks_owner, unreadable, lacks_claim, erasure }) = surroundings else {
         let why = "these keys hold objects of Kubernetes, which only kube-apiserver can check: use \
                    `quorate ctl undo --kubeconfig`";
         return Some(why.to_owned());
     };
     let erased = "Kubernetes would erase this volume: bring its claim back first";
-    lacks_owner.then(|| OWNERLESS.to_owned()).or(unreadable).or(lacks_claim.then(|| erased.into()))
+    let ownerless = lacks_owner.then(|| OWNERLESS.to_owned());
+    ownerless.or(unreadable).or(lacks_claim.then(|| erased.into())).or(erasure)
+}
+
+/// Why an object is refused that would get `claim` deleted, and with it `volume`.
+pub fn erasure(claim: &str, volume: &str) -> String {
+    format!(
+        "to match this version, Kubernetes deletes the claim {}, which ERASES the volume {}: give \
+         the volume the reclaim policy Retain, or add --allow-erasing-volumes",
+        claim.escape_debug(),
+        volume.escape_debug()
+    )
 }

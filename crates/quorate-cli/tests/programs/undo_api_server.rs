@@ -305,7 +305,7 @@ fn undo_is_incomplete_while_another_object_has_the_name_or_a_field_is_unknown() 
 }
 
 #[test]
-fn older_version_that_may_erase_a_volume_is_written_only_if_allowed() {
+fn older_version_that_erases_a_volume_is_written_only_if_allowed() {
     let plane = ControlPlane::start();
     let set = |replicas: u64| {
         json!({ "spec": {
@@ -325,9 +325,14 @@ fn older_version_that_may_erase_a_volume_is_written_only_if_allowed() {
     }
     plane.put("persistentvolumes/disk", volume("Delete"));
     plane.put("persistentvolumeclaims/shop/data-db-1", json!({ "spec": { "volumeName": "disk" } }));
+    let without_pod = plane.preview(then, "");
+    assert_has(&without_pod, &["Change back: 2\n", "ERASES volumes such as disk"]);
+    plane.put("pods/shop/db-1", json!({}));
     let shown = plane.preview(then, "");
-    assert_has(&shown, &["Refused: 2", "ERASES the volume disk", "the claim data-db-1"]);
+    assert_has(&shown, &["Refused: 1", "the claim data-db-1, which ERASES the volume disk"]);
     plane.put("persistentvolumes/disk", volume("Retain"));
+    assert!(!plane.preview(then, "").contains("ERASES"));
+    plane.put("persistentvolumes/disk", volume("Delete"));
     assert_has(&plane.member.refusal(command_of(&shown)), &["Changed back: 1\nRefused: 1"]);
     assert_eq!(plane.writes(), ["PUT namespaces/shop/databases/db"]);
     plane.member.ctl(&format!("{} --allow-erasing-volumes", command_of(&shown)));
@@ -395,12 +400,15 @@ fn deleted_object_that_would_shrink_below_newer_claims_is_refused() {
     plane.put("statefulsets/shop/db", json!({ "spec": set }));
     plane.put("persistentvolumes/disk", json!({}));
     plane.put("persistentvolumeclaims/shop/data-db-1", json!({ "spec": { "volumeName": "disk" } }));
+    plane.put("pods/shop/db-1", json!({}));
     let later = plane.member.revision();
     for key in keys {
         plane.delete(key);
     }
-    assert_has(&plane.preview(then, " --only-deleted"), &["Refused: 2", "ERASES", "data-db-1"]);
-    assert_has(&plane.preview(later, " --only-deleted"), &["Bring back: 1\nRefused: 1"]);
+    let warning = "ERASES volumes such as disk";
+    assert_has(&plane.preview(then, " --only-deleted"), &["Refused: 1", warning, "data-db-1"]);
+    let shown = plane.preview(later, " --only-deleted");
+    assert!(shown.contains("Bring back: 1\nRefused: 1") && !shown.contains(warning), "{shown}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ use serde_json::Value;
 
 pub use self::{
     definition::Definition,
-    erasure::endangered_claim,
+    erasure::{ClaimDeleter, StatefulSet, volume_of_claim},
     links::{NewUids, Owner, Relink, UNDO_MANAGER},
     manifest::{Manifest, Rollout, Skip},
     namespace::Namespace,

@@ -5,7 +5,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{has_rare_encoding, json_object, protobuf::field_at};
+use super::{
+    has_rare_encoding, json_object,
+    protobuf::{field_at, items_at, number_at},
+};
 
 /// The kinds that an undo tells apart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -51,14 +54,44 @@ pub struct Object {
     pub(crate) erased_with: Option<String>,
 }
 
-enum Encoded<'v> {
+/// A value in either encoding.
+pub(super) enum Encoded<'v> {
     Envelope(&'v [u8]),
     Json(Value),
 }
 
-impl Encoded<'_> {
+impl<'v> Encoded<'v> {
+    /// `None` unless the value is an envelope or looks like an object in JSON.
+    pub(super) fn of(value: &'v [u8]) -> Option<Result<Self, String>> {
+        match value.strip_prefix(b"k8s\0") {
+            Some(envelope) => Some(Ok(Self::Envelope(envelope))),
+            None => Some(json_object(value).transpose()?.map(Self::Json)),
+        }
+    }
+
+    /// A number by its path in each encoding.
+    pub(super) fn number(&self, numbers: &[u64], pointer: &str) -> Option<u64> {
+        match self {
+            Self::Envelope(bytes) => number_at(bytes, numbers),
+            Self::Json(object) => object.pointer(pointer)?.as_u64(),
+        }
+    }
+
+    /// The items of a list by its path in each encoding.
+    pub(super) fn items(&self, numbers: &[u64], pointer: &str) -> Vec<Self> {
+        match self {
+            Self::Envelope(bytes) => {
+                items_at(bytes, numbers).into_iter().flatten().map(Self::Envelope).collect()
+            }
+            Self::Json(object) => {
+                let items = object.pointer(pointer).and_then(Value::as_array);
+                items.into_iter().flatten().cloned().map(Self::Json).collect()
+            }
+        }
+    }
+
     /// A field by its path in each encoding; empty if it is absent.
-    fn text(&self, numbers: &[u64], pointer: &str) -> Result<String, String> {
+    pub(super) fn text(&self, numbers: &[u64], pointer: &str) -> Result<String, String> {
         Ok(match self {
             Self::Envelope(bytes) => String::from_utf8_lossy(field_at(bytes, numbers)?).into(),
             Self::Json(object) => {
@@ -130,11 +163,7 @@ impl Object {
         if value.starts_with(b"k8s:enc:") || has_rare_encoding(value) {
             return Some(Self::default());
         }
-        let encoded = match value.strip_prefix(b"k8s\0") {
-            Some(envelope) => Ok(Encoded::Envelope(envelope)),
-            None => json_object(value).transpose()?.map(Encoded::Json),
-        };
-        Some(encoded.and_then(|it| it.object()).unwrap_or_default())
+        Some(Encoded::of(value)?.and_then(|it| it.object()).unwrap_or_default())
     }
 
     /// Whether it is a `Namespace`.
@@ -152,6 +181,11 @@ impl Object {
     /// Whether this is the claim of `volume`, and stays.
     pub fn holds(&self, volume: &Self) -> bool {
         !self.is_terminating && volume.bound_claim().is_some_and(|(_, uid)| *uid == self.uid)
+    }
+
+    /// Whether it is a volume that is erased when its claim goes.
+    pub fn is_erased_with_claim(&self) -> bool {
+        self.erased_with.is_some()
     }
 
     /// Whether the deletion of another object erases its storage.

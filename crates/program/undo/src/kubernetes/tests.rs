@@ -443,30 +443,46 @@ fn field_managers_return_with_new_uids_and_without_the_undo() {
 }
 
 #[test]
-fn older_stateful_set_endangers_claims_beyond_its_replicas_or_its_retention() {
+fn stateful_set_deletes_claims_beyond_its_replicas() {
     let set = |start: u64, replicas: u64, scaled: &str, deleted: &str| {
-        json!({ "metadata": { "name": "db" }, "spec": {
+        StatefulSet::of(&json!({ "metadata": { "name": "db" }, "spec": {
             "replicas": replicas,
             "ordinals": { "start": start },
             "volumeClaimTemplates": [{ "metadata": { "name": "data" } }],
             "persistentVolumeClaimRetentionPolicy": {
                 "whenScaled": scaled, "whenDeleted": deleted,
             },
-        } })
+        } }))
     };
-    let deleting = set(0, 2, "Delete", "Delete");
-    let retaining = set(0, 2, "Retain", "Retain");
-    for (older, present, endangered) in [
-        (set(0, 1, "Delete", "Delete"), Some(&deleting), Some("data-db-1")),
-        (set(1, 2, "Delete", "Retain"), None, Some("data-db-0")),
-        (set(0, 2, "Retain", "Delete"), Some(&retaining), Some("data-db-0")),
-        (set(0, 2, "Delete", "Retain"), Some(&retaining), Some("data-db-0")),
-        (set(0, 1, "Retain", "Delete"), Some(&deleting), None),
-        (deleting.clone(), None, None),
+    for (older, surplus) in [
+        (set(0, 1, "Delete", "Delete"), Some("db-1")),
+        (set(1, 2, "Delete", "Retain"), Some("db-0")),
+        (set(0, 1, "Retain", "Delete"), None),
+        (set(0, 2, "Delete", "Delete"), None),
     ] {
-        let claims = ["data-db-other-7", "data-db-0", "data-db-1"].into_iter();
-        assert_eq!(endangered_claim(&older, present, claims), endangered, "{older}");
+        let claims = ["data-db-other-7", "data-db-0", "data-db-1"];
+        assert_eq!(claims.iter().find_map(|it| older.surplus_pod(it)).as_deref(), surplus);
     }
+    let policies = [("Retain", "Retain"), ("Delete", "Retain"), ("Retain", "Delete")];
+    let sets = policies.map(|(scaled, deleted)| set(0, 1, scaled, deleted));
+    assert_eq!(sets.each_ref().map(|it| it.ends_retention_of(&sets[0])), [false, true, true]);
+    assert!(sets.iter().all(|it| !it.ends_retention_of(it)));
+}
+
+/// kube-apiserver has stored these.
+#[test]
+fn claim_deleters_are_read_from_protobuf() {
+    let Some(ClaimDeleter::StatefulSet(set)) = ClaimDeleter::of(&fixture("statefulset")) else {
+        panic!("no StatefulSet");
+    };
+    let surplus =
+        ["data-db-0", "data-db-1", "data-db-2", "data-db-3"].map(|it| set.surplus_pod(it));
+    assert_eq!(surplus, [Some("db-0".to_owned()), None, None, Some("db-3".to_owned())]);
+    let autoscaler = ClaimDeleter::Autoscaler { target: "db".to_owned(), replicas_max: 4 };
+    assert_eq!(ClaimDeleter::of(&fixture("autoscaler")), Some(autoscaler));
+    assert_eq!(ClaimDeleter::of(&fixture("job")), Some(ClaimDeleter::ExpiringJob { seconds: 60 }));
+    assert_eq!(volume_of_claim(&fixture("claim")).as_deref(), Some("disk"));
+    assert_eq!(ClaimDeleter::of(&fixture("pod")), None);
 }
 
 #[test]

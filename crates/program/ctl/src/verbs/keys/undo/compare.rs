@@ -24,6 +24,7 @@ use tempfile::NamedTempFile;
 use super::{
     UndoArgs,
     difference::Difference,
+    erasure::Erasures,
     kubernetes::Namespaces,
     owners::Owners,
     past::Past,
@@ -130,6 +131,9 @@ pub(super) async fn find(
         warnings.extend(Owners::of(channel, plan).await?.warning());
         warnings.extend(RetiredProviders::of(channel, plan).await?.warnings());
         warnings.extend(DroppedVersions::of(channel, plan).await?.warnings());
+        if !args.allow_erasing_volumes {
+            warnings.extend(Erasures::of(channel, plan).await?.warnings());
+        }
     }
     // The plan is kept even without room, since making room may compact the old values away.
     let tally = &difference.tally;

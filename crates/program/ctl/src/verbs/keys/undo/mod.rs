@@ -13,6 +13,7 @@
 mod api_server;
 mod compare;
 mod difference;
+mod erasure;
 mod kubernetes;
 mod owners;
 mod past;
@@ -102,7 +103,7 @@ pub(crate) struct UndoArgs {
     /// With --kubeconfig, write workloads and webhooks even if an object before them is refused
     #[arg(long)]
     despite_refusals: bool,
-    /// With --kubeconfig, write older versions even if a controller may then erase a volume
+    /// Write older versions even if Kubernetes then erases a volume to match them
     #[arg(long)]
     allow_erasing_volumes: bool,
     /// Undo the changes of all keys
@@ -161,10 +162,8 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
     if matches!(session.format, Format::Table | Format::Protobuf) {
         return Err(coded(exit::FEATURE, "undo prints the formats simple, json and fields"));
     }
-    if (args.despite_refusals || args.allow_erasing_volumes) && !args.uses_api_server() {
-        return Err(bad_arguments(
-            "--despite-refusals and --allow-erasing-volumes need --kubeconfig",
-        ));
+    if args.despite_refusals && !args.uses_api_server() {
+        return Err(bad_arguments("--despite-refusals needs --kubeconfig"));
     }
     // Files with plaintext are removed when the work is dropped.
     let mut stop = StopSignals::listen()?;
@@ -194,7 +193,7 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         return remove_plan(&path);
     }
     let directory = backup_file::directory_of(&path);
-    let writer = write::Writer::connect(session, plan, directory, args.without_lease).await?;
+    let writer = write::Writer::connect(session, plan, directory, &args).await?;
     let command = apply_command(session, &args, &path, args.without_lease);
     let outcome = stop.cancels(writer.run()).await.inspect_err(|_| {
         output::complain(format_args!("The undo is not complete. To resume it, run\n  {command}"));

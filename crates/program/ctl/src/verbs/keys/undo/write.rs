@@ -32,8 +32,10 @@ use tempfile::NamedTempFile;
 use tonic::Code;
 
 use super::{
+    UndoArgs,
     compare::version,
     difference::base64,
+    erasure::Erasures,
     kubernetes::{Namespaces, erases_volume},
     owners::Owners,
     plan::{Entry, Plan, PlanWriter, Step},
@@ -88,6 +90,7 @@ pub(super) struct Writer<'s> {
     owners: Owners,
     retired: RetiredProviders,
     versions: DroppedVersions,
+    erasures: Erasures,
     without_lease: bool,
     batch_keys_max: usize,
     /// The next transaction, and its bytes. It spans ranks, so that no controller sees an owner
@@ -104,7 +107,7 @@ impl<'s> Writer<'s> {
         session: &'s Session,
         mut plan: Plan,
         directory: &'s Path,
-        without_lease: bool,
+        args: &UndoArgs,
     ) -> Result<Self, CliError> {
         // Another endpoint may be a proxy with another namespace.
         let mut known = session.endpoints();
@@ -148,6 +151,11 @@ impl<'s> Writer<'s> {
         let owners = Owners::of(&channel, &mut plan).await?;
         let retired = RetiredProviders::of(&channel, &mut plan).await?;
         let versions = DroppedVersions::of(&channel, &mut plan).await?;
+        let erasures = if args.allow_erasing_volumes {
+            Erasures::default()
+        } else {
+            Erasures::of(&channel, &mut plan).await?
+        };
         let reverted = (directory, None);
         Ok(Self {
             session,
@@ -156,7 +164,8 @@ impl<'s> Writer<'s> {
             owners,
             retired,
             versions,
-            without_lease,
+            erasures,
+            without_lease: args.without_lease,
             batch_keys_max,
             batch,
             outcome,
@@ -248,6 +257,7 @@ impl<'s> Writer<'s> {
             lacks_owner: self.owners.lacks_owner(step),
             unreadable: self.retired.refusal(step).or_else(|| self.versions.refusal(step)),
             lacks_claim: erases_volume(&self.channel, step).await?,
+            erasure: self.erasures.refusal(step),
         })
     }
 

@@ -1,18 +1,27 @@
-//! Refuses an older version to match which a controller might erase a volume.
+//! Refuses an older version to match which Kubernetes erases a volume, and warns of one for which
+//! that depends on an operator or on later events.
 
 use hyper::StatusCode;
 use quorate_undo::{
-    kubernetes::{Manifest, endangered_claim},
+    kubernetes::{Manifest, StatefulSet},
+    refusals,
     schedule::Stage,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
     cluster::Stop,
     kubectl::{Proxy, Reply, segment, text},
 };
 
-const WAY_OUT: &str = "--allow-erasing-volumes writes it all the same";
+/// The effect of an older version on the volumes.
+enum Danger {
+    None,
+    /// A note for the user, who decides.
+    Possible(String),
+    /// The reason of a refusal.
+    Certain(String),
+}
 
 /// Whether it is a built-in kind that decides on the number of a `StatefulSet`'s pods.
 pub(super) fn sets_replicas(object: &Manifest) -> bool {
@@ -21,92 +30,119 @@ pub(super) fn sets_replicas(object: &Manifest) -> bool {
 }
 
 /// Call it for an object that is replaced, that sets replicas, or that predates claims near it.
-/// `tried` is the answer to the dry run of `object`, and `present` what that would replace.
+/// `tried` is the answer to the dry run of `object`, and `present` what that would replace. Returns
+/// a warning, or an empty text.
 pub(super) async fn check(
     proxy: &Proxy,
     object: &Manifest,
     tried: &Value,
     present: Option<&Value>,
-) -> Result<(), Stop> {
+) -> Result<String, Stop> {
     let namespace = object.namespace();
     let danger = if object.stage() == Stage::CustomResources {
-        erasable_volume(proxy, &namespace).await
+        of_custom_resource(proxy, &namespace).await
     } else if !sets_replicas(object) {
-        Ok(None)
+        Ok(Danger::None)
     } else if object.group() == "apps" {
-        deleted_claim(proxy, &namespace, tried, present).await
+        of_stateful_set(proxy, &namespace, tried, present).await
     } else {
-        scaled_claim(proxy, &namespace, tried, present.is_some()).await
+        of_autoscaler(proxy, &namespace, tried).await
     };
     match danger {
-        Ok(None) => Ok(()),
-        Ok(Some(danger)) => Err(format!("{danger}; {WAY_OUT}").into()),
-        Err(Stop::Refused(why)) => {
-            Err(format!("it is not known whether it gets a volume erased: {why}; {WAY_OUT}").into())
-        }
+        Ok(Danger::None) => Ok(String::new()),
+        Ok(Danger::Possible(note)) => Ok(note),
+        Ok(Danger::Certain(why)) => Err(why.into()),
+        Err(Stop::Refused(why)) => Ok(format!("it is not known whether it ERASES a volume: {why}")),
         Err(failed) => Err(failed),
     }
 }
 
 /// Only its operator knows what a custom resource's older version means for the claims near it.
-async fn erasable_volume(proxy: &Proxy, namespace: &str) -> Result<Option<String>, Stop> {
-    let claims = claims(proxy, namespace).await?;
-    let names = claims.items("/items").map(|it| text(it, "/spec/volumeName"));
-    for name in names.filter(|it| !it.is_empty()) {
-        let volume = proxy.get(&format!("/api/v1/persistentvolumes/{}", segment(name))).await?;
-        if volume.status != StatusCode::NOT_FOUND
-            && volume.succeeded()?.text("/spec/persistentVolumeReclaimPolicy") != "Retain"
-        {
-            return Ok(Some(format!(
-                "to match this version, its operator may delete claims, which ERASES the volume \
-                 {name}: give the volumes the reclaim policy Retain"
+async fn of_custom_resource(proxy: &Proxy, namespace: &str) -> Result<Danger, Stop> {
+    for claim in claims(proxy, namespace).await?.items("/items") {
+        if let Some(volume) = erasable_volume(proxy, claim).await? {
+            return Ok(Danger::Possible(format!(
+                "if its operator deletes claims to match this version, that ERASES volumes such as \
+                 {volume}: first give them the reclaim policy Retain"
             )));
         }
     }
-    Ok(None)
+    Ok(Danger::None)
 }
 
-async fn deleted_claim(
+async fn of_stateful_set(
     proxy: &Proxy,
     namespace: &str,
     older: &Value,
     present: Option<&Value>,
-) -> Result<Option<String>, Stop> {
-    let policy = older.pointer("/spec/persistentVolumeClaimRetentionPolicy");
-    if !policy.and_then(Value::as_object).is_some_and(|it| it.values().any(|it| it == "Delete")) {
-        return Ok(None);
-    }
-    let claims = claims(proxy, namespace).await?;
-    let names = claims.items("/items").map(|it| text(it, "/metadata/name"));
-    Ok(endangered_claim(older, present, names).map(|claim| {
-        format!(
-            "this version lets the StatefulSet delete the claim {claim}, which may ERASE its volume"
-        )
-    }))
+) -> Result<Danger, Stop> {
+    let older = StatefulSet::of(older);
+    Ok(match surplus(proxy, namespace, &older).await? {
+        Some((claim, volume)) => Danger::Certain(refusals::erasure(&claim, &volume)),
+        None if present.is_some_and(|it| older.ends_retention_of(&StatefulSet::of(it))) => {
+            let note = "this version has a retention policy that deletes claims, which may ERASE \
+                        their volumes";
+            Danger::Possible(note.to_owned())
+        }
+        None => Danger::None,
+    })
 }
 
-/// An autoscaler that returns enforces its maximum. An older one may go down to its minimum.
-async fn scaled_claim(
-    proxy: &Proxy,
-    namespace: &str,
-    autoscaler: &Value,
-    is_replacing: bool,
-) -> Result<Option<String>, Stop> {
+/// An autoscaler enforces its maximum, and may go down to its minimum.
+async fn of_autoscaler(proxy: &Proxy, namespace: &str, autoscaler: &Value) -> Result<Danger, Stop> {
     if text(autoscaler, "/spec/scaleTargetRef/kind") != "StatefulSet" {
-        return Ok(None);
+        return Ok(Danger::None);
     }
     let [space, name] = [namespace, text(autoscaler, "/spec/scaleTargetRef/name")].map(segment);
     let target =
         proxy.get(&format!("/apis/apps/v1/namespaces/{space}/statefulsets/{name}")).await?;
     if target.status == StatusCode::NOT_FOUND {
+        return Ok(Danger::None);
+    }
+    let mut scaled = StatefulSet::of(&target.succeeded()?.body);
+    let bound = |pointer| autoscaler.pointer(pointer).and_then(Value::as_u64).unwrap_or(1);
+    scaled.replicas = bound("/spec/maxReplicas");
+    if let Some((claim, volume)) = surplus(proxy, namespace, &scaled).await? {
+        return Ok(Danger::Certain(refusals::erasure(&claim, &volume)));
+    }
+    scaled.replicas = bound("/spec/minReplicas");
+    Ok(surplus(proxy, namespace, &scaled).await?.map_or(Danger::None, |(_, volume)| {
+        Danger::Possible(format!("under a low load, this version ERASES the volume {volume}"))
+    }))
+}
+
+/// A claim that the controller of `set` deletes, and the volume that goes with it.
+async fn surplus(
+    proxy: &Proxy,
+    namespace: &str,
+    set: &StatefulSet,
+) -> Result<Option<(String, String)>, Stop> {
+    if !set.deletes_when_scaled {
         return Ok(None);
     }
-    let mut scaled = target.succeeded()?.body;
-    let bound = if is_replacing { "/spec/minReplicas" } else { "/spec/maxReplicas" };
-    if let Some(replicas) = scaled.pointer_mut("/spec/replicas") {
-        *replicas = autoscaler.pointer(bound).cloned().unwrap_or(json!(1));
+    for claim in claims(proxy, namespace).await?.items("/items") {
+        let name = text(claim, "/metadata/name");
+        let Some(pod) = set.surplus_pod(name) else { continue };
+        let path = format!("/api/v1/namespaces/{}/pods/{}", segment(namespace), segment(&pod));
+        if proxy.get(&path).await?.status != StatusCode::NOT_FOUND
+            && let Some(volume) = erasable_volume(proxy, claim).await?
+        {
+            return Ok(Some((name.to_owned(), volume)));
+        }
     }
-    deleted_claim(proxy, namespace, &scaled, None).await
+    Ok(None)
+}
+
+/// The name of the claim's volume, unless that is retained.
+async fn erasable_volume(proxy: &Proxy, claim: &Value) -> Result<Option<String>, Stop> {
+    let name = text(claim, "/spec/volumeName");
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let volume = proxy.get(&format!("/api/v1/persistentvolumes/{}", segment(name))).await?;
+    let is_erasable = volume.status != StatusCode::NOT_FOUND
+        && volume.succeeded()?.text("/spec/persistentVolumeReclaimPolicy") != "Retain";
+    Ok(is_erasable.then(|| name.to_owned()))
 }
 
 /// The claims of a namespace, or for the empty one all claims.

@@ -254,7 +254,8 @@ impl Writer {
         let is_checked = may_shrink && !self.may_erase_volumes && !has_stand_in;
         let mut reply = self.create(resource, &sent, self.is_dry || is_checked).await?;
         if is_checked && reply.status.is_success() {
-            erasure::check(proxy, &sent, &reply.body, None).await?;
+            let warning = erasure::check(proxy, &sent, &reply.body, None).await?;
+            written.note = joined([written.note, warning]);
             reply = self.create(resource, &sent, self.is_dry).await?;
         }
         // A quota or an allocator may refuse a second object before its name is found to be taken.
@@ -396,9 +397,11 @@ impl Writer {
         if !tried.status.is_success() {
             return Err(reason(&tried).into());
         }
-        if !self.may_erase_volumes {
-            erasure::check(&self.cluster.proxy, &object, &tried.body, Some(&reply.body)).await?;
-        }
+        let warning = if self.may_erase_volumes {
+            String::new()
+        } else {
+            erasure::check(&self.cluster.proxy, &object, &tried.body, Some(&reply.body)).await?
+        };
         let replaced = if self.is_dry {
             tried
         } else {
@@ -407,7 +410,7 @@ impl Writer {
         let replaced = replaced.succeeded()?;
         let note = self.dropped_fields(resource, &object, Method::PUT, &replaced).await;
         let objects = vec![replaced.as_replacement(reply.version())?];
-        Ok(Written { objects, ..Written::new(Fate::ChangeBack, note) })
+        Ok(Written { objects, ..Written::new(Fate::ChangeBack, joined([warning, note])) })
     }
 
     /// The object keeps the owners that it has now.
