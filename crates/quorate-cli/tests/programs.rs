@@ -140,6 +140,8 @@ mod tikv_gate;
 #[cfg(test)]
 #[path = "../../extensions/backups/backups-daemon/tests/programs/timelines.rs"]
 mod timelines;
+#[path = "../../extensions/backups/backups-daemon/tests/programs/twins.rs"]
+mod twins;
 #[cfg(test)]
 #[path = "programs/undo.rs"]
 mod undo;
@@ -155,6 +157,8 @@ mod undo_control_plane;
 #[cfg(test)]
 #[path = "programs/undo_dependents.rs"]
 mod undo_dependents;
+#[path = "programs/undo_erasure.rs"]
+mod undo_erasure;
 #[cfg(test)]
 #[path = "programs/watchers.rs"]
 mod watchers;

@@ -87,6 +87,9 @@ pub struct TimelineReply {
     /// The backup of the present users is not finished, so the caller asks again.
     #[prost(bool, tag = "3")]
     pub is_saving: bool,
+    /// The member's `MemberStart`, encoded, for a caller that saves a backup. It may be empty.
+    #[prost(bytes = "vec", tag = "4")]
+    pub start: Vec<u8>,
 }
 
 /// The part of [`TIMELINE_SETTING`] that the key space reads.

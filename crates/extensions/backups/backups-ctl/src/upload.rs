@@ -22,7 +22,7 @@ use quorate_etcd_archive::{
     ScheduledFile,
     copies::{self, CopyFileKind, CopyWriter, FullCopy},
     copy_expiry::usable_copies,
-    lineage::{Ledger, Record, Standing},
+    lineage::{Ledger, MemberStart, Record, Standing},
 };
 use quorate_etcd_kv::Timeline;
 use serde::Serialize;
@@ -109,8 +109,14 @@ impl CopyUpload {
         Ok(())
     }
 
-    /// Stores `backup` and reads it back. `facts` has its cluster, revision and times.
-    pub(crate) fn store(self, backup: &WholeBackup, facts: FullCopy) -> Result<SavedCopy> {
+    /// Stores `backup` and reads it back. `facts` has its cluster, revision and times, and `start`
+    /// is that of a running member.
+    pub(crate) fn store(
+        self,
+        backup: &WholeBackup,
+        facts: FullCopy,
+        start: Option<MemberStart>,
+    ) -> Result<SavedCopy> {
         let Self { url, keep } = self;
         let target = url.open()?;
         let manifest = &backup.manifest;
@@ -145,20 +151,33 @@ impl CopyUpload {
         if let Some(timeline) =
             copy.timeline.as_ref().filter(|it| copy.knows_token() && !it.is_drill)
         {
-            record_timeline(&*target, timeline, !copy.is_of_stopped).with_context(writing)?;
+            record_timeline(&*target, timeline, !copy.is_of_stopped, start)
+                .with_context(writing)?;
         }
         Ok(SavedCopy { url, copy })
     }
 }
 
 /// Does for a cluster what its members do in their own repositories, and warns of a rival.
-fn record_timeline(target: &dyn Target, timeline: &Timeline, is_serving: bool) -> Result<()> {
+fn record_timeline(
+    target: &dyn Target,
+    timeline: &Timeline,
+    is_serving: bool,
+    start: Option<MemberStart>,
+) -> Result<()> {
     let mut ledger = Ledger::read(target)?;
     ledger.put(target, Record::of(timeline.clone()))?;
     for dispute in ledger.disputes(timeline).into_iter().filter(|_| is_serving) {
         ledger.put(target, dispute)?;
     }
-    if ledger.standing(timeline) != Standing::Production {
+    start.map_or(Ok(()), |start| ledger.put_start(target, timeline, start))?;
+    if ledger.is_split(timeline.id) {
+        output::complain(
+            "Warning: a cluster with copies of the same disks has saved backups here too, so a \
+             restore does not take this backup unless you name it. Give this cluster a new \
+             repository",
+        );
+    } else if ledger.standing(timeline) != Standing::Production {
         output::complain(
             "Warning: another cluster with this token or this origin has backups here, so a \
              restore does not take this backup unless you name it. If this cluster is production, \

@@ -26,7 +26,7 @@ use quorate_ctl::{
 };
 use quorate_duties::BackupPart;
 use quorate_duties::codes::members::RESTORE_UNFINISHED;
-use quorate_etcd_archive::{ClusterLabel, copies::FullCopy};
+use quorate_etcd_archive::{ClusterLabel, copies::FullCopy, lineage::MemberStart};
 use quorate_etcd_disk::backup::{Database, Provenance};
 use quorate_etcd_kv::TimelineRequest;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
@@ -92,12 +92,12 @@ async fn save_copy(
     let upload = upload.await.context("check the target")??;
     let staging = staging_dir()?;
     let dir = staging.path().join("backup");
-    let Saved { backup, facts, keys_key, mut stop } =
+    let Saved { backup, facts, start, keys_key, mut stop } =
         Box::pin(save(session, &dir, recipients.as_ref(), pace)).await?;
     let stored = spawn_blocking(move || {
         let keys = backup.file(BackupPart::Keys).context("the backup lacks etcd's keys")?;
         let facts = with_facts_of(&keys, keys_key.as_ref(), facts);
-        upload.store(&backup, facts.context("read etcd's keys back")?)
+        upload.store(&backup, facts.context("read etcd's keys back")?, start)
     });
     session
         .show(&stop.cancels(async { Ok(stored.await.context("store the full backup")??) }).await?)
@@ -133,6 +133,8 @@ struct Saved {
     backup: WholeBackup,
     /// Its cluster and its times.
     facts: FullCopy,
+    /// That of a member; `None` if it tells none.
+    start: Option<MemberStart>,
     /// Reads the encrypted file of etcd's keys back.
     keys_key: Option<ReadBackKey>,
     /// The signals, which no longer end the process by themselves.
@@ -147,7 +149,8 @@ async fn save(
 ) -> Result<Saved, CliError> {
     let (cluster_id, endpoints) = all_endpoints(session).await?;
     // A member that has just started records its timeline first. Earlier releases lack the call.
-    drop(session.unary(&TimelineRequest::default()).await);
+    let start = session.unary(&TimelineRequest::default()).await.unwrap_or_default().start;
+    let start = MemberStart::from_reply(&start);
     // From here on a signal removes the draft.
     let mut stop = StopSignals::listen()?;
     let mut draft = WholeBackupDraft::begin(directory, recipients.is_some())?;
@@ -179,7 +182,7 @@ async fn save(
         }
     }
     facts.ended_ms = wall_clock_ms();
-    Ok(Saved { backup: draft.publish()?, facts, keys_key, stop })
+    Ok(Saved { backup: draft.publish()?, facts, start, keys_key, stop })
 }
 
 pub(super) fn at(session: &Session, endpoints: Vec<String>) -> Session {

@@ -152,6 +152,17 @@ impl Cluster {
         Ok(Some(writers))
     }
 
+    /// This member's id, and the number of members that any two quorums share.
+    pub(super) fn member_and_overlap(&self) -> Result<(u64, u64)> {
+        Ok(match self {
+            Self::Raft(raft) => (raft.handle.identity().member_id, 1),
+            Self::Bft(handle) => {
+                let faulty = (handle.provenance()?.members.len() as u64).saturating_sub(1) / 3;
+                (handle.identity().member_id, faulty + 1)
+            }
+        })
+    }
+
     /// Begins a rival of the timeline `of`, unless the cluster has left it.
     pub(crate) async fn fork(&self, of: TimelineId) -> Result<()> {
         let Self::Raft(raft) = self else { return Ok(()) };

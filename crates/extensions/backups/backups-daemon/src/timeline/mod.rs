@@ -5,13 +5,16 @@
 //! |---|---|
 //! | `cluster` | reads the timeline, and proposes its changes |
 //! | `repository` | one repository's records, the finding `backup-rival`, and claims |
+//! | `start` | numbers this member's starts, by which a clone on the same timeline is found |
 
 mod cluster;
 mod repository;
+mod start;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context;
+use prost::Message;
 use quorate_age::BackupRecipients;
 use quorate_assembly::{Attachments, Process};
 use quorate_description::Record as Description;
@@ -25,7 +28,7 @@ use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Moment, Runtime};
 
 pub(crate) use self::cluster::{Cluster, RaftCluster};
-use self::repository::Repository;
+use self::{repository::Repository, start::StartCounter};
 use crate::scheduled::EarlyBackup;
 
 /// The pause between two looks at the replicated state, before and after the timeline is recorded.
@@ -42,6 +45,7 @@ struct Keeper {
     runtime: Runtime,
     cluster: Arc<Cluster>,
     repositories: Arc<[Repository]>,
+    start: Arc<StartCounter>,
     /// See [`Timeline::stated_token`].
     token: String,
     /// `None` without a schedule.
@@ -67,6 +71,7 @@ pub(crate) fn begin(
         runtime: process.ports.runtime.clone(),
         cluster: Arc::clone(cluster),
         repositories: Repository::all(&process.ports, schedule)?.into(),
+        start: Arc::new(StartCounter::new(process)),
         token: stated_token(&process.config),
         early: schedule.dir.as_ref().map(|_| Arc::clone(early)),
         encrypt_to: schedule.encrypt_to.clone(),
@@ -112,8 +117,9 @@ impl Keeper {
 
     async fn look(&self) {
         for repository in &*self.repositories {
+            let start = self.start.get(&self.cluster).await;
             // The archive and the schedule report a repository that fails.
-            if let Err(error) = repository.look(&self.cluster, &self.token).await {
+            if let Err(error) = repository.look(&self.cluster, &self.token, start).await {
                 tracing::debug!(error = format!("{error:#}"), "the timelines were not compared");
             }
         }
@@ -139,6 +145,13 @@ impl Keeper {
         outcome
     }
 
+    async fn describe(&self) -> anyhow::Result<TimelineReply> {
+        let timeline = self.cluster.record().await?;
+        let start = if timeline.is_some() { self.start.get(&self.cluster).await } else { None };
+        let start = start.map(|it| it.encode_to_vec()).unwrap_or_default();
+        Ok(TimelineReply { timeline, start, ..TimelineReply::default() })
+    }
+
     async fn claim(&self) -> anyhow::Result<TimelineReply> {
         self.cluster.catch_up().await?;
         anyhow::ensure!(
@@ -156,7 +169,7 @@ impl Keeper {
         let job = self.runtime.spawn_blocking("claim", claim).context("start a thread")?;
         let outcomes: Option<anyhow::Result<_>> = job.await;
         let outcomes = outcomes.context("a panic")??;
-        Ok(TimelineReply { timeline: Some(timeline), outcomes, is_saving: false })
+        Ok(TimelineReply { timeline: Some(timeline), outcomes, ..TimelineReply::default() })
     }
 
     async fn save_users(&self) -> anyhow::Result<TimelineReply> {
@@ -184,8 +197,7 @@ impl TimelineLayer for Keeper {
             } else if request.saves_users {
                 self.save_users().await
             } else {
-                let timeline = self.cluster.record().await;
-                timeline.map(|timeline| TimelineReply { timeline, ..TimelineReply::default() })
+                self.describe().await
             };
             reply.map_err(|error| ServerError::Refused(format!("{error:#}")))
         })

@@ -19,9 +19,9 @@ use quorate_etcd_archive::{
     ScheduledFile,
     codes::BACKUP_RIVAL,
     descriptions::DescriptionName,
-    lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing},
+    lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, MemberStart, Record, RecordCache, Standing},
 };
-use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Timeline};
+use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Timeline, TimelineId};
 
 use super::Cluster;
 use crate::{
@@ -43,12 +43,25 @@ const LOST_TOKEN_REMEDY: &str = "If this cluster has replaced that one, start it
     former `initial-cluster-token`. To keep the new token, run `quorate ctl archive claim` here, and \
     put that token into every saved configuration. If both clusters are in use, claim on the other.";
 
+const SPLIT: &str = "a cluster with copies of the same disks has written on this cluster's \
+    timeline, so a restore cannot tell their backups apart";
+const SPLIT_REMEDY: &str = "Stop the other cluster, and give this one a new repository. To restore \
+    from the former, name a backup with `--copy`.";
+
 /// A reason why a restore would not take this cluster's backups.
 struct Conflict {
     finding: HealthFinding,
     ledger: Ledger,
     /// The records that let the other cluster and a restore see it too.
     disputes: Vec<Record>,
+    /// The cluster's timeline, if a clone writes on it too. The cluster leaves it if it can.
+    split: Option<TimelineId>,
+}
+
+impl Conflict {
+    fn of(finding: HealthFinding) -> Self {
+        Self { finding, ledger: Ledger::default(), disputes: Vec::new(), split: None }
+    }
 }
 
 /// The target of `--archive-to` or of `--backup-dir`.
@@ -115,14 +128,22 @@ impl Repository {
 
     /// Records the cluster's timeline, and compares it with the others. `token` is the member's
     /// stated one.
-    pub(super) async fn look(&self, cluster: &Cluster, token: &str) -> Result<()> {
+    pub(super) async fn look(
+        &self,
+        cluster: &Cluster,
+        token: &str,
+        start: Option<MemberStart>,
+    ) -> Result<()> {
         let target = &*self.target();
-        let mut conflict = self.conflict(target, cluster, token)?;
+        let mut conflict = self.conflict(target, cluster, token, start)?;
         if conflict.is_some() {
             // A member that lags may know an earlier timeline, and one without a quorum serves no
             // client, so neither is a reason to refuse a restore.
             cluster.catch_up().await?;
-            conflict = self.conflict(target, cluster, token)?;
+            if let Some(split) = conflict.and_then(|it| it.split) {
+                cluster.fork(split).await?;
+            }
+            conflict = self.conflict(target, cluster, token, start)?;
         }
         *self.finding.lock() = conflict.as_ref().map(|it| it.finding.clone());
         let Some(Conflict { mut ledger, disputes, .. }) = conflict else { return Ok(()) };
@@ -134,6 +155,7 @@ impl Repository {
         target: &dyn Target,
         cluster: &Cluster,
         token: &str,
+        start: Option<MemberStart>,
     ) -> Result<Option<Conflict>> {
         let timeline = cluster.current()?;
         let mut ledger = self.cache.lock().read(target)?;
@@ -145,9 +167,14 @@ impl Repository {
             let has_rival =
                 is_below_level && !ledger.contenders(Timeline::recorded_token(token)).is_empty();
             let finding = finding(BELOW_LEVEL).with_remedy(BELOW_LEVEL_REMEDY);
-            return Ok(has_rival.then_some(Conflict { finding, ledger, disputes: Vec::new() }));
+            return Ok(has_rival.then(|| Conflict::of(finding)));
         };
         ledger.put(target, Record::of(own.clone()))?;
+        start.map_or(Ok(()), |start| ledger.put_start(target, &own, start))?;
+        if ledger.is_split(own.id) {
+            let finding = finding(SPLIT).with_remedy(SPLIT_REMEDY);
+            return Ok(Some(Conflict { split: Some(own.id), ..Conflict::of(finding) }));
+        }
         let lost_token = ledger.lost_token(&own).map(|former| {
             let what = format!(
                 "In {}, this cluster came from one with {}, and runs with {}, so a restore with the \
@@ -157,8 +184,7 @@ impl Repository {
                 shown_token(&own.token)
             );
             let finding = BACKUP_RIVAL.finding(Severity::Warning, what);
-            let finding = finding.with_remedy(LOST_TOKEN_REMEDY);
-            Conflict { finding, ledger: Ledger::default(), disputes: Vec::new() }
+            Conflict::of(finding.with_remedy(LOST_TOKEN_REMEDY))
         });
         let what = match ledger.standing(&own) {
             Standing::Overruled => format!(
@@ -191,10 +217,11 @@ impl Repository {
                     "{other} records no timeline, and nothing shows that this cluster has its data"
                 );
                 let finding = finding(&what).with_remedy(LEGACY_REMEDY);
-                return Ok(Some(Conflict { finding, ledger, disputes: Vec::new() }));
+                return Ok(Some(Conflict::of(finding)));
             }
         };
-        Ok(Some(Conflict { finding: finding(&what), disputes: ledger.disputes(&own), ledger }))
+        let disputes = ledger.disputes(&own);
+        Ok(Some(Conflict { disputes, ledger, ..Conflict::of(finding(&what)) }))
     }
 
     /// Records the descriptions of a cluster of `lineage`.

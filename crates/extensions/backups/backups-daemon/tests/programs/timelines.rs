@@ -11,22 +11,22 @@ use crate::process::{
 };
 
 /// Standard output, or the error.
-fn run(home: &Path, line: &str) -> Result<String, String> {
+pub(crate) fn run(home: &Path, line: &str) -> Result<String, String> {
     let output = quorate().current_dir(home).args(line.split_whitespace()).output().unwrap();
     let said = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(said(output.stdout)) } else { Err(said(output.stderr)) }
 }
 
 /// A cluster of one member, with a configuration file and an address of its own.
-struct Host<'a> {
+pub(crate) struct Host<'a> {
     home: &'a Path,
-    name: &'a str,
-    endpoint: String,
+    pub(crate) name: &'a str,
+    pub(crate) endpoint: String,
 }
 
 impl<'a> Host<'a> {
     /// `place` is the line of the configuration that names its repository.
-    fn new(home: &'a Path, name: &'a str, token: &str, place: &str) -> Self {
+    pub(crate) fn new(home: &'a Path, name: &'a str, token: &str, place: &str) -> Self {
         let port = free_ports();
         let [endpoint, peer] = [port, port + 1].map(local_url);
         let configuration = format!(
@@ -39,19 +39,19 @@ impl<'a> Host<'a> {
         Self { home, name, endpoint }
     }
 
-    fn start(&self) -> Program {
+    pub(crate) fn start(&self) -> Program {
         let member =
             Program::start_in(self.home, &format!("server --config-file {}.yaml", self.name));
         ctl_at_last(&self.endpoint, &["get", "key"]);
         member
     }
 
-    fn restore(&self, flags: &str) -> Result<String, String> {
+    pub(crate) fn restore(&self, flags: &str) -> Result<String, String> {
         run(self.home, &format!("backup restore {flags} --config-file {}.yaml", self.name))
     }
 
     /// Writes the key, and waits until the repository `saved` has its revision.
-    fn save(&self, value: &str) {
+    pub(crate) fn save(&self, value: &str) {
         let reply = ctl_at_last(&self.endpoint, &["put", "key", value, "-w", "fields"]);
         let revision = reply.lines().find_map(|it| it.strip_prefix("\"Revision\" : ")).unwrap();
         let listing = || run(self.home, "backup list saved").unwrap_or_default();
@@ -60,11 +60,11 @@ impl<'a> Host<'a> {
         wait_until("the write is saved", || listing().lines().any(offers));
     }
 
-    fn value(&self) -> String {
+    pub(crate) fn value(&self) -> String {
         ctl_at_last(&self.endpoint, &["get", "key", "--print-value-only"]).trim().to_owned()
     }
 
-    fn await_rival(&self, is_reported: bool) {
+    pub(crate) fn await_rival(&self, is_reported: bool) {
         let reports = || {
             let doctor = quorate().args(["ctl", "--endpoints", &self.endpoint, "doctor"]).output();
             String::from_utf8(doctor.unwrap().stdout).unwrap().contains("[backup-rival")
@@ -74,7 +74,7 @@ impl<'a> Host<'a> {
 }
 
 /// The archive, a schedule of copies, and a schedule of loose files, all in the folder `saved`.
-fn places(home: &Path) -> [String; 3] {
+pub(crate) fn places(home: &Path) -> [String; 3] {
     [
         "archive-to: saved\narchive-interval: 200ms".to_owned(),
         format!("backup-dir: file://{}/saved\nbackup-interval: 1s", text(home)),

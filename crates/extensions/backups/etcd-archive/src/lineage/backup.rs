@@ -131,6 +131,13 @@ impl Inventory {
 
     /// As [`claim`](Self::claim), with this inventory, whose records are in `target`.
     pub fn put_claim(mut self, target: &dyn Target, own: &Timeline) -> Result<String, Error> {
+        if self.ledger.is_split(own.id) {
+            return Err(Error::Origin(format!(
+                "a cluster with copies of the same disks has written on the timeline {} too, and \
+                 no claim can tell their backups apart: give this cluster a new repository",
+                own.id
+            )));
+        }
         self.ledger.put(target, Record::of(own.clone()))?;
         if let Some(claim) = self.claim_of(own) {
             self.ledger.put(target, claim)?;

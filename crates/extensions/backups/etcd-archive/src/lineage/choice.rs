@@ -9,7 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_etcd_kv::{Timeline, TimelineId};
 use quorate_sorted::SharedSort;
 
-use super::{Backup, Inventory, ancestry::has, ledger::came_from, legacy};
+use super::{
+    Backup, Inventory,
+    ancestry::has,
+    ledger::{came_from, supersedes},
+    legacy,
+};
 use crate::{ClusterLabel, Goal, Point};
 
 /// The cluster that a restore's configuration describes.
@@ -30,6 +35,9 @@ pub enum Refusal {
     /// No claim has settled which of these is production. Each is a sentence's subject.
     #[error("several clusters may be production: {}", .0.join("; "))]
     Rivals(Vec<String>),
+    /// Production and a copy of its disks have both written on this timeline.
+    #[error("two clusters with copies of the same disks have written on the timeline {0}")]
+    Split(TimelineId),
     /// Production has written no backup since it began from the backup that the text names.
     #[error("the cluster has no backup of its newest timeline yet, which began from {0}")]
     Unsaved(String),
@@ -59,6 +67,9 @@ impl Inventory {
             [(only, token)] => (self.ledger.timeline(only), token),
             ref rivals => return Err(self.rivals(rivals, Vec::new())),
         };
+        if let Some(split) = production.filter(|it| self.ledger.is_split(it.id)) {
+            return Err(Refusal::Split(split.id));
+        }
         // While a lineage has no backup, it passes over none, and the others are judged alone.
         if let Some(production) = production.filter(|it| self.has_backup_of(it.id.lineage)) {
             let rivals = self.legacy_rivals(production, token, owner);
@@ -116,6 +127,22 @@ impl Inventory {
         found.reverse();
         found.dedup_by_key(|it| it.lineage());
         found
+    }
+
+    /// The newest backup of the timeline before that of `chosen`, if it has writes that `chosen`
+    /// never had. Either a restore has given them up, or `chosen` is of a drill that lacked its
+    /// flag. Only a claim says which.
+    pub fn passed_over(&self, chosen: &Backup) -> Option<&Backup> {
+        let own =
+            self.ledger.timeline(chosen.timeline?).filter(|it| !self.ledger.has_claimed(it))?;
+        let mut lower = self.ledger.remaining(&own.token);
+        lower.retain(|id| supersedes(own.id, *id) && !self.of_timeline(*id).is_empty());
+        let previous = lower.iter().map(|id| id.number).max()?;
+        lower.into_iter().filter(|id| id.number == previous).find_map(|id| {
+            let newest = self.of_timeline(id).into_iter().max_by_key(|it| order(it.end))?;
+            let child = self.ledger.ancestry(own).find(|it| it.parent == Some(id));
+            child.is_none_or(|it| it.parent_revision < newest.end.revision).then_some(newest)
+        })
     }
 
     /// The newest backup of each lineage of the cluster of `owner`, whichever is production. The

@@ -46,6 +46,8 @@ use prost::Message;
 use quorate_etcd_kv::{Timeline, TimelineId};
 use quorate_sorted::SharedSort;
 
+use super::Twin;
+
 /// One fact about a timeline. With only `timeline`, it says that the timeline exists.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Record {
@@ -61,6 +63,9 @@ pub struct Record {
     /// The loose files that the writer saves on its schedule.
     #[prost(message, optional, tag = "4")]
     pub series: Option<Series>,
+    /// The writer has run from two copies of its directory.
+    #[prost(message, optional, tag = "5")]
+    pub twin: Option<Twin>,
 }
 
 /// An operator's answer to a conflict.
@@ -361,7 +366,7 @@ impl Ledger {
     }
 }
 
-fn supersedes(later: TimelineId, earlier: TimelineId) -> bool {
+pub(super) fn supersedes(later: TimelineId, earlier: TimelineId) -> bool {
     later.lineage == earlier.lineage && later.number > earlier.number
 }
 

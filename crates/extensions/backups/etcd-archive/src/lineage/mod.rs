@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | `state` | how a cluster draws its timeline, and notices that it is a copy | yes |
 //! | `ledger` | the timelines of a repository, their rivals, and claims | yes |
+//! | `starts` | how two clusters on one timeline notice each other | |
 //! | `choice` | the backup that a restore takes | yes |
 //! | `legacy` | the backups that record no timeline | yes |
 //! | `ancestry` | which of those a timeline stands for | yes |
@@ -16,7 +17,8 @@
 //! | `backup` | a history or a copy, reduced to the facts that `choice` needs | |
 //!
 //! Postgres numbers timelines in the same way. No design can tell production from a cluster that
-//! was restored without `--drill` while production was down, so no rule here tries to.
+//! was restored without `--drill` while production was down. A restore can only name the writes
+//! that it passes over.
 
 mod ancestry;
 mod backup;
@@ -24,6 +26,7 @@ mod choice;
 mod ledger;
 mod legacy;
 mod records;
+mod starts;
 mod state;
 
 pub(crate) use self::records::tag_history;
@@ -32,5 +35,6 @@ pub use self::{
     choice::{Owner, Refusal},
     ledger::{Claim, Ledger, Record, Series, Standing},
     records::{LOOSE_FILES_FOLDER, RecordCache, timeline_of},
+    starts::{MemberStart, Twin},
     state::{MemberFacts, TimelineState},
 };

@@ -8,7 +8,7 @@ use prost::Message;
 use quorate_archive_target::{Target, list_all};
 use quorate_etcd_kv::{Timeline, TimelineId};
 
-use super::{Claim, Ledger, Record};
+use super::{Claim, Ledger, Record, Twin};
 use crate::{
     Error,
     object::{self, Head, Object},
@@ -72,10 +72,11 @@ impl Ledger {
 
 impl Record {
     fn name(&self) -> String {
-        let kind = match (&self.disputes, &self.claim) {
-            (Some(other), _) => format!("disputes-{other}-"),
-            (None, Some(claim)) => format!("claim-{}-", claim.serial),
-            (None, None) => String::new(),
+        let kind = match (&self.disputes, &self.claim, &self.twin) {
+            (Some(other), ..) => format!("disputes-{other}-"),
+            (None, Some(claim), _) => format!("claim-{}-", claim.serial),
+            (None, None, Some(twin)) => format!("twin-{:x}-{}-", twin.member, twin.needed),
+            (None, None, None) => String::new(),
         };
         format!("{RECORDS}{}-{kind}{:08x}", self.timeline.id, crc32c::crc32c(&self.encode_to_vec()))
     }
@@ -98,6 +99,10 @@ fn salvage(ledger: &Ledger, name: &str) -> Option<Record> {
         ["claim", serial, _] => {
             let claim = Claim { serial: serial.parse().ok()?, ..Claim::default() };
             Some(Record { claim: Some(claim), ..record })
+        }
+        ["twin", member, needed, _] => {
+            let member = u64::from_str_radix(member, 16).ok()?;
+            Some(Record { twin: Some(Twin { member, needed: needed.parse().ok()? }), ..record })
         }
         _ => None,
     }

@@ -13,6 +13,7 @@ mod removal;
 mod replay;
 mod restore_points;
 mod seeded;
+mod starts;
 mod successors;
 mod timeline_state;
 mod timelines;

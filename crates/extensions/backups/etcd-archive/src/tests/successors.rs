@@ -53,6 +53,30 @@ fn successor_with_any_token_is_found_unless_the_parent_has_outlived_it() {
 }
 
 #[test]
+fn writes_that_the_newest_timeline_never_had_are_named_until_it_claims() {
+    let prod = bootstrapped("prod", 1);
+    let passed_over = |line: &[&Timeline], has_claimed| {
+        let own = line[0];
+        let mut ledger = ledger(&[line, &[&prod]].concat());
+        if has_claimed {
+            claim(&mut ledger, own);
+        }
+        let mut backups =
+            vec![history("own", Some(own), 1, 99), history("old", Some(&prod), 1, 10)];
+        backups.extend(line.get(1).map(|it| history("between", Some(it), 1, 20)));
+        let inventory = Inventory { backups, ledger };
+        inventory.passed_over(&inventory.backups[0]).map(|it| it.name.clone()).unwrap_or_default()
+    };
+    let [whole, early] = [10, 9].map(|revision| restored(&prod, revision, 2));
+    assert_eq!(passed_over(&[&whole], false), "");
+    assert_eq!([false, true].map(|it| passed_over(&[&early], it)), ["old", ""]);
+    assert_eq!(passed_over(&[&restored(&early, 20, 3), &early], false), "");
+    // It comes from a restore that this repository has no record of.
+    let stranger = restored(&restored(&prod, 10, 4), 50, 5);
+    assert_eq!(passed_over(&[&stranger, &whole], false), "between");
+}
+
+#[test]
 fn cluster_that_has_lost_its_token_is_told_until_it_is_back_or_one_side_claims() {
     let prod = bootstrapped("prod", 1);
     let stray = Timeline { token: String::new(), ..restored(&prod, 3, 2) };

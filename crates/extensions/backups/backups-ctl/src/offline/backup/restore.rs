@@ -163,8 +163,10 @@ fn restore(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Result<(),
     description::check(&args.restore, &places, &sources, Restored { backup, is_whole, is_dry })?;
     if let Some(backup) = backup {
         warn_of_successors(&sources, backup, is_latest);
+        warn_of_split(&source, backup);
     }
     if let Some(chosen) = chosen.filter(|_| is_latest) {
+        warn_of_passed_over(&source, chosen);
         warn_of_newer(&others, owner.as_ref(), chosen);
     }
     let surroundings = surroundings(&args, configured.as_ref(), is_described, &source, &choice);
@@ -222,6 +224,31 @@ fn warn_of_newer(others: &[(&str, Source)], owner: Option<&Owner>, chosen: &Back
                 other.shown
             ));
         }
+    }
+}
+
+/// Warns of a backup that may be a clone's. An archive has only one writer.
+fn warn_of_split(source: &Source, backup: &Backup) {
+    if !backup.is_history && backup.timeline.is_some_and(|id| source.inventory.ledger.is_split(id))
+    {
+        output::complain(format_args!(
+            "Warning: two clusters with copies of the same disks have written on the timeline of \
+             {}. If it was saved after the second one started, it may be of either",
+            backup.name
+        ));
+    }
+}
+
+/// Warns if the cluster of `chosen` may be a drill that has displaced production.
+fn warn_of_passed_over(source: &Source, chosen: &Backup) {
+    if let Some(other) = source.inventory.passed_over(chosen) {
+        output::complain(format_args!(
+            "Warning: {other} has writes that the restored cluster of {} never had. If that \
+             cluster was only a drill, restore with {} {} instead",
+            chosen.name,
+            if other.is_history { "--to-latest --history" } else { "--copy" },
+            other.name
+        ));
     }
 }
 

@@ -11,10 +11,11 @@
 
 mod descriptions;
 mod joining;
+mod twins;
 mod upgrades;
 
 use quorate_description::{Declaration, SavedRecord};
-use quorate_etcd_kv::Timeline;
+use quorate_etcd_kv::{Timeline, TimelineId};
 use quorate_random::SplitMix64;
 use quorate_test_support::cases;
 
@@ -22,7 +23,9 @@ use crate::{
     ClusterLabel, DirectoryIncarnation, Goal, Point,
     copies::FullCopy,
     copy_expiry::expired_among,
-    lineage::{Backup, Inventory, Ledger, MemberFacts, Owner, Record, Standing, TimelineState},
+    lineage::{
+        Backup, Inventory, Ledger, MemberFacts, MemberStart, Owner, Record, Standing, TimelineState,
+    },
 };
 
 const ACTS: usize = 12;
@@ -51,6 +54,8 @@ enum Act {
     Drill,
     DrillWithoutFlag,
     Clone,
+    /// Production stops or runs on, a copy of its block devices starts, and production returns.
+    CloneBlocks,
     OldClusterReturns,
     StopOthers,
     Mirror,
@@ -68,7 +73,7 @@ enum Act {
     Claim,
 }
 
-const ALL_ACTS: [Act; 28] = {
+const ALL_ACTS: [Act; 29] = {
     use Act::*;
     [
         Wait,
@@ -87,6 +92,7 @@ const ALL_ACTS: [Act; 28] = {
         Drill,
         DrillWithoutFlag,
         Clone,
+        CloneBlocks,
         OldClusterReturns,
         StopOthers,
         Mirror,
@@ -108,6 +114,7 @@ struct Repository {
     copies: Vec<FullCopy>,
     histories: Vec<(Backup, Timeline)>,
     descriptions: Vec<SavedRecord>,
+    starts: Vec<(TimelineId, MemberStart)>,
     /// A doctor has reported a rival of production's token here since the last claim.
     has_objection: bool,
 }
@@ -126,6 +133,8 @@ struct Cluster {
     repository: usize,
     archives: bool,
     is_running: bool,
+    /// The serial number and the nonce of its members' last start.
+    start: (u64, u64),
     /// The position of its log, and its clock.
     now: Point,
     /// The name and the position of its newest backup.
@@ -370,6 +379,7 @@ impl Model {
                 clone.is_running = is_visible;
                 self.clusters.extend(is_visible.then_some(clone));
             }
+            Act::CloneBlocks if is_running => self.clone_blocks(),
             Act::OldClusterReturns => {
                 let old = self.random.index(self.clusters.len());
                 self.clusters[old].is_running |= self.is_known_or_seen(&self.clusters[old]);
@@ -445,6 +455,7 @@ impl Model {
             | Act::MistypeToken
             | Act::RefreshStagingByFlags
             | Act::ChangeRepository
+            | Act::CloneBlocks
             | Act::Claim => {}
         }
     }
@@ -485,6 +496,12 @@ impl Model {
             cluster.record(&mut self.random);
         }
         let writes = |it: &Cluster| it.is_running && !it.timeline().is_drill;
+        for _ in 0..3 {
+            for cluster in self.clusters.iter_mut().filter(|it| writes(it)) {
+                cluster
+                    .look_for_twins(&mut self.repositories[cluster.repository], &mut self.random);
+            }
+        }
         for cluster in self.clusters.iter_mut().filter(|it| writes(it)) {
             let repository = &mut self.repositories[cluster.repository];
             repository.ledger.extend([Record::of(cluster.timeline().clone())]);
@@ -547,6 +564,7 @@ fn is_by_the_book(act: Act, model: &Model) -> bool {
             | Act::RefreshStagingByFlags
             | Act::DrillWithoutFlag
             | Act::Clone
+            | Act::CloneBlocks
             | Act::OldClusterReturns
     );
     !(is_mishap || (act == Act::MoveDisk && is_alone) || act == Act::ChangeRepository)

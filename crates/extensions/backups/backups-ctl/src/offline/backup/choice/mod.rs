@@ -175,7 +175,9 @@ fn explain(source: &Source, owner: Option<&Owner>, refusal: &Refusal) -> anyhow:
         Refusal::Rivals(_) => anyhow!(
             "in {shown}, {refusal}. Run `quorate ctl archive claim` on the one that is, or {WAY_OUT}"
         ),
-        Refusal::Unsaved(_) | Refusal::Unordered(..) => anyhow!("{refusal}: {WAY_OUT}"),
+        Refusal::Split(_) | Refusal::Unsaved(_) | Refusal::Unordered(..) => {
+            anyhow!("{refusal}: {WAY_OUT}")
+        }
         Refusal::NoSuchPoint(before) => {
             match source.inventory.get(before.as_deref().unwrap_or_default()) {
                 Some(Backup { name, end, .. }) => anyhow!(

@@ -1,0 +1,61 @@
+//! Twins of a member, and the timeline that they split.
+
+use quorate_archive_target::{Directory, Target, list_all};
+
+use super::timelines::{bootstrapped, history, ledger};
+use crate::{
+    Goal,
+    lineage::{Inventory, Ledger, MemberStart, Refusal},
+};
+
+fn start(member: u64, serial: u64, nonce: u64, overlap: u64) -> MemberStart {
+    MemberStart { member, serial, nonce, overlap }
+}
+
+#[test]
+fn twin_is_another_start_of_the_member_that_is_not_earlier() {
+    let own = start(1, 5, 7, 1);
+    let recorded =
+        [own, start(1, 4, 8, 0), start(2, 6, 8, 0), start(1, 5, 8, 0), start(1, 6, 8, 0)];
+    assert_eq!(recorded.map(|it| own.twin(&[it]).is_some()), [false, false, false, true, true]);
+}
+
+#[test]
+fn timeline_is_split_once_the_twins_fill_the_overlap_of_two_quorums() {
+    let home = tempfile::tempdir().unwrap();
+    let target = Directory::new(home.path().to_owned());
+    let [own, other] = [1, 2].map(|random| bootstrapped("prod", random));
+    let is_split_after = |start| {
+        Ledger::read(&target).unwrap().put_start(&target, &own, start).unwrap();
+        Ledger::read(&target).unwrap().is_split(own.id)
+    };
+    // The only member that writes here would be enough, but there are three.
+    let restarts = [(1, 1), (2, 1), (3, 1), (1, 2)];
+    assert!(
+        !restarts
+            .into_iter()
+            .any(|(member, serial)| is_split_after(start(member, serial, serial, 2)))
+    );
+    let names = list_all(&target, "starts/", "").unwrap();
+    let first = format!("starts/{}/0000000000000001-0000000000000002-0000000000000002", own.id);
+    assert_eq!((names.len(), &names[0]), (3, &first));
+    assert_eq!(
+        [1, 1, 2].map(|member| is_split_after(start(member, 1, 9, 2))),
+        [false, false, true]
+    );
+    assert_eq!(start(1, 1, 9, 2).twin(&[start(1, 1, 1, 0)]).unwrap().needed, 1);
+
+    let mut known = ledger(&[&own]);
+    known.extend(Ledger::read(&target).unwrap().records().iter().cloned());
+    assert!(!known.is_split(other.id));
+    let inventory = Inventory { backups: vec![history("own", Some(&own), 1, 9)], ledger: known };
+    assert_eq!(inventory.choose(None, Goal::Latest).unwrap_err(), Refusal::Split(own.id));
+    assert!(inventory.put_claim(&target, &own).is_err());
+
+    // The name of a damaged record still counts.
+    let names = list_all(&target, "timelines/", "").unwrap();
+    assert!(names[0].starts_with(&format!("timelines/{}-twin-1-2-", own.id)), "{names:?}");
+    target.delete(&names[0]).unwrap();
+    target.put(&names[0], "damaged".into()).unwrap();
+    assert!(Ledger::read(&target).unwrap().is_split(own.id));
+}
