@@ -190,6 +190,20 @@ pub trait View: Send + Sync + fmt::Debug {
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error>;
 
+    /// As [`View::scan`], forward, for a slice of one pass over much data. An engine may read ahead
+    /// from the start, and keep its cache for other reads.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn scan_once(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        self.scan(table, range, Direction::Forward, visit)
+    }
+
     /// As [`View::scan`], for callers that must bound their work: any number of unflushed
     /// tombstones may lie between two pairs.
     ///
@@ -220,9 +234,9 @@ pub trait View: Send + Sync + fmt::Debug {
     }
 
     /// As [`View::scan_seeking`], for a table whose keys are a *stem* and then a version of
-    /// [`VERSION_BYTES`]. The scan is exact up to each stem's first entry that is not below
-    /// `version`, be that a removal. Behind that entry, the stem's keys may be left out, or be
-    /// visited although they are removed. An engine then need not read a key's history.
+    /// [`VERSION_BYTES`]. The scan visits each stem's first entry that is not below `version`, be
+    /// that a removal. The stem's other keys may be left out, or be visited although they are
+    /// removed. An engine then need not read a key's history.
     ///
     /// # Errors
     /// As [`View::get`].

@@ -211,15 +211,21 @@ impl BlockCache {
         let has_grown = self.bytes.load(Relaxed) > self.initial_bytes;
         let open_bytes = if has_grown { shard_bytes } else { shard_bytes / OPEN_SHARE };
         let mut shard = self.shard(id);
-        if kind == BlockKind::Data && shard.held_bytes() + cost > open_bytes {
-            shard.missed.resize((shard_bytes / BYTES_PER_MISS).clamp(1, 1 << 20), 0);
-            let nth = place(hash(id), shard.missed.len());
-            let earlier = shard.missed.get_mut(nth).map(|it| std::mem::replace(it, hash(id)));
-            if earlier != Some(hash(id)) {
-                return None;
-            }
-        }
-        Some(shard)
+        let is_open = kind == BlockKind::Meta || shard.held_bytes() + cost <= open_bytes;
+        (is_open || shard.misses_again(id, shard_bytes)).then_some(shard)
+    }
+
+    /// Takes note of a miss, and returns whether `id` had another one within a while.
+    pub(crate) fn misses_again(&self, id: BlockId) -> bool {
+        self.shard(id).misses_again(id, self.shard_bytes())
+    }
+
+    /// Keeps what was computed from data blocks, like one of them. If it is too large, an empty
+    /// entry is kept instead, so that it is not computed again and again.
+    pub(crate) fn insert_derived(&self, id: BlockId, derived: &Bytes) {
+        let limit = self.shard_bytes();
+        let kept = if cost(derived) > limit / 4 { &Bytes::new() } else { derived };
+        self.shard(id).insert(id, BlockKind::Data, kept, limit);
     }
 
     #[cold]
@@ -294,6 +300,12 @@ impl Shard {
         self.hits += 1;
         entry.was_used = true;
         Some(&entry.block)
+    }
+
+    fn misses_again(&mut self, id: BlockId, limit: usize) -> bool {
+        self.missed.resize((limit / BYTES_PER_MISS).clamp(1, 1 << 20), 0);
+        let nth = place(hash(id), self.missed.len());
+        self.missed.get_mut(nth).is_some_and(|it| std::mem::replace(it, hash(id)) == hash(id))
     }
 
     fn insert(&mut self, id: BlockId, kind: BlockKind, block: &Bytes, limit: usize) {
@@ -390,6 +402,18 @@ mod tests {
         assert_eq!(read_once(1), 2_000);
         cache.bytes.store(9_000, Relaxed);
         assert_eq!(read_once(2), 9_000);
+    }
+
+    #[test]
+    fn derived_entry_is_counted_and_swept_or_empty_if_too_large() {
+        let cache = BlockCache::new(10_000);
+        for (offset, bytes, kept) in [(0, 2_340, 2_340), (1, 2_341, 0)] {
+            cache.insert_derived((1, offset), &vec![0; bytes].into());
+            assert_eq!(cache.get((1, offset)).unwrap().len(), kept);
+        }
+        assert_eq!(cache.held_bytes(), 2_660);
+        (0..2).for_each(|_| cache.sweep(64));
+        assert_eq!(cache.held_bytes(), 0);
     }
 
     #[test]

@@ -110,6 +110,36 @@ pub(crate) fn gallop<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
     low + unknown.partition_point(holds)
 }
 
+/// The first position below `count` for which `is_before` is false, or `count`. It takes few steps
+/// if that is near `guess`. In memory that the processor has not cached, each step is a wait.
+#[inline]
+pub(crate) fn search_near(
+    count: usize,
+    guess: usize,
+    is_before: impl Fn(usize) -> Option<bool>,
+) -> Option<usize> {
+    let mut low = 0;
+    let mut high = count;
+    let mut next = guess;
+    let mut step = 1;
+    // The steps grow until one leaves the bounds, and then the rest is halved.
+    while low < high {
+        if !(low..high).contains(&next) {
+            next = low.midpoint(high);
+            step = 0;
+        }
+        if is_before(next)? {
+            low = next + 1;
+            next += step;
+        } else {
+            high = next;
+            next = next.wrapping_sub(step);
+        }
+        step *= 2;
+    }
+    Some(low)
+}
+
 /// The greatest key of at most `bytes` that is not above `key`.
 pub(crate) fn lower_bound(key: &[u8], bytes: usize) -> &[u8] {
     key.get(..bytes).unwrap_or(key)
@@ -223,6 +253,24 @@ pub(crate) fn mix(word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn search_near_finds_the_position_from_any_guess_and_a_near_one_at_once() {
+        for count in 0..40 {
+            for (wanted, guess) in (0..=count).flat_map(|it| (0..45).map(move |guess| (it, guess)))
+            {
+                let steps = std::cell::Cell::new(0);
+                let found = search_near(count, guess, |nth| {
+                    assert!(nth < count);
+                    steps.set(steps.get() + 1);
+                    Some(nth < wanted)
+                });
+                assert_eq!(found, Some(wanted));
+                let is_near = guess < count && (guess..=guess + 1).contains(&wanted);
+                assert!(steps.get() <= if is_near { 2 } else { 11 }, "{count} {wanted} {guess}");
+            }
+        }
+    }
 
     #[test]
     fn prefixes_are_compared_whole_and_have_a_successor() {

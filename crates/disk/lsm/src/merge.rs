@@ -7,7 +7,10 @@ use quorate_engine::{Direction, Error, Write};
 use crate::{
     keys::{begins_with, compare, stem},
     memtable::MemoryCursor,
-    table::cursor::RunCursor,
+    table::{
+        cursor::RunCursor,
+        newest::{KeyVersion, is_newer},
+    },
 };
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost every seek an allocation per run")]
@@ -153,15 +156,35 @@ impl<'a> Merge<'a> {
         self.move_passed(|source| source.skip_prefix(bytes))
     }
 
+    /// Skips the last entry given, and those that follow it in its source while they are
+    /// [newer](is_newer) than `version`: `count` at most, which it lowers. They are not merged.
+    pub(crate) fn skip_newer(
+        &mut self,
+        version: KeyVersion,
+        count: &mut usize,
+    ) -> Result<(), Error> {
+        self.passed.extend(self.given.take());
+        self.move_passed(|source| {
+            while source.advance()? {
+                *count -= 1;
+                if *count == 0 || !is_newer(source.key(), version) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
+    }
+
     /// Moves the passed sources on by `skip`, and into the order.
     #[inline]
     fn move_passed(
         &mut self,
-        skip: impl Fn(&mut Source<'a>) -> Result<bool, Error>,
+        mut skip: impl FnMut(&mut Source<'a>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         // Sources tend to keep their order, so each of these usually takes one comparison.
         while let Some(nth) = self.passed.pop() {
-            if self.sources.get_mut(nth).map_or(Ok(false), &skip)?
+            if let Some(source) = self.sources.get_mut(nth)
+                && skip(source)?
                 && let Some(hidden) = self.insert(nth)
             {
                 self.advance(hidden)?;

@@ -20,10 +20,19 @@ use crate::{
     merge::{Merge, Source},
     segment::{Run, containing, overlapping},
     store::FileSet,
-    table::{batch_read::PrefetchGauge, cursor::RunCursor, file::Lookup, newest::KeyVersion},
+    table::{
+        batch_read::PrefetchGauge,
+        cursor::RunCursor,
+        file::Lookup,
+        newest::{KeyVersion, is_newer},
+    },
     transfer::TableExport,
     tree::Tree,
 };
+
+/// A scan at a version skips this many newer entries between two visits. The visitor can then seek
+/// over the others, and count the work.
+const SKIPPED_NEWER_MAX: usize = 16;
 
 /// Everything that reads look at, newest first.
 #[derive(Clone)]
@@ -140,6 +149,29 @@ impl Content {
         })
     }
 
+    fn scan_once(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        self.each_piece(table, range, Direction::Forward, |piece| {
+            let mut sources = self.sources(table, piece, Direction::Forward, None)?;
+            for source in &mut sources {
+                if let Source::Files(cursor) = source {
+                    cursor.expect_long_scan();
+                }
+            }
+            let mut merge = Merge::new(sources, Direction::Forward)?;
+            while let Some(entry) = merge.next_entry()? {
+                if entry.value.is_some_and(|value| visit(entry.key, value).is_break()) {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
     fn scan_seeking(
         &self,
         table: Table,
@@ -166,7 +198,15 @@ impl Content {
                 }
             }
             let mut merge = Merge::new(sources, Direction::Forward)?;
+            let mut skips = SKIPPED_NEWER_MAX;
             while let Some(entry) = merge.next_entry()? {
+                if let Some(version) =
+                    newest_from.filter(|it| is_newer(entry.key, *it) && skips > 0)
+                {
+                    merge.skip_newer(version, &mut skips)?;
+                    continue;
+                }
+                skips = SKIPPED_NEWER_MAX;
                 advance = visit(entry.key, entry.value, &mut target);
                 match advance {
                     Advance::Next => {}
@@ -335,6 +375,15 @@ impl View for LsmView {
         self.content.scan(table, range, direction, None, |key, value| {
             value.map_or(ControlFlow::Continue(()), |value| visit(key, value))
         })
+    }
+
+    fn scan_once(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        self.content.scan_once(table, range, visit)
     }
 
     /// Also visits the deletions in files, which stay until compaction drops them.

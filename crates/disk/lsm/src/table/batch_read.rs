@@ -18,7 +18,8 @@ use quorate_vfs::disk_wait;
 use super::{
     BlockPointer,
     block::Block,
-    file::{Fault, IndexCursor, Lookup, TableFile},
+    file::{Fault, Lookup, TableFile},
+    index_cursor::IndexCursor,
 };
 use crate::{
     keys::hash,

@@ -9,10 +9,13 @@ use super::{
     BlockPointer,
     block::{Block, BlockCursor},
     compression::Stored,
-    file::{Fault, IndexCursor, TableFile, verify},
+    file::{Fault, TableFile, verify},
+    history::{History, HistoryBuilder},
+    index_cursor::IndexCursor,
     newest::{KeyVersion, NewestScan},
 };
 use crate::{
+    cache::BlockId,
     keys::{Span, behind_prefix, compare},
     segment::{Segment, overlapping},
 };
@@ -33,6 +36,8 @@ pub(crate) struct RunCursor<'a> {
     is_last_block: bool,
     /// With this, only each stem's first entry from this version on is wanted.
     newest_from: Option<KeyVersion>,
+    /// The last history that it has looked for.
+    history_id: Option<BlockId>,
     reader: BlockReader,
 }
 
@@ -62,6 +67,7 @@ impl<'a> RunCursor<'a> {
             entries: BlockCursor::default(),
             is_last_block: false,
             newest_from: None,
+            history_id: None,
             reader: BlockReader { cached_blocks: CACHED_BLOCKS, buffers: None },
         }
     }
@@ -73,7 +79,12 @@ impl<'a> RunCursor<'a> {
         cursor
     }
 
-    /// Lets a forward cursor leave out what follows each stem's first entry from `version` on.
+    /// Reads ahead from the second block on. A merge may need only the first entry of this run.
+    pub(crate) fn expect_long_scan(&mut self) {
+        self.reader.cached_blocks = 1;
+    }
+
+    /// Lets a forward cursor leave out all but each stem's first entry from `version` on.
     pub(crate) fn want_newest(&mut self, version: KeyVersion) {
         self.newest_from = Some(version);
     }
@@ -201,10 +212,22 @@ impl<'a> RunCursor<'a> {
     /// Loads the block at the position, if there is one.
     #[inline]
     fn load_block(&mut self) -> Result<bool, Error> {
-        let Some((index, wanted)) = &self.position else { return Ok(false) };
+        let Some((index, wanted)) = &mut self.position else { return Ok(false) };
         // Releases the buffer for reuse.
         self.entries.reset(Block::default());
-        let block = self.reader.block(index.file, index.data, self.direction);
+        let mut from_history = None;
+        // Only where it enters a history, since that has the entries of its earlier blocks too.
+        if let Some(id) = index.history_id().filter(|id| self.history_id != Some(*id)) {
+            // A short scan builds none.
+            let may_build = self.history_id.replace(id).is_some();
+            from_history = self.newest_from.and_then(|it| history(index, id, may_build)?.at(it));
+        }
+        let block = if let Some(block) = from_history {
+            index.pass_history()?;
+            Ok(block)
+        } else {
+            self.reader.block(index.file, index.data, self.direction)
+        };
         self.entries.reset(block.map_err(|fault| index.report(fault))?);
         let tile = index.keys();
         self.is_last_block = match self.direction {
@@ -228,6 +251,35 @@ impl<'a> RunCursor<'a> {
             (Direction::Reverse, _) => entries.seek_last(),
         })
     }
+}
+
+/// The history at `index`, from the cache. It is built when scans miss it repeatedly, since that
+/// costs more than one scan of its blocks.
+fn history(index: &IndexCursor<'_>, id: BlockId, may_build: bool) -> Option<History> {
+    let cache = &index.file.directory.cache;
+    if let Some(cached) = cache.get(id) {
+        return Some(History(cached));
+    }
+    if !(may_build && cache.misses_again(id)) {
+        return None;
+    }
+    let mut reader = BlockReader { cached_blocks: 0, buffers: None };
+    let mut builder = HistoryBuilder::default();
+    let mut entries = BlockCursor::default();
+    for pointer in index.history_blocks() {
+        entries.reset(Block::default());
+        // The scan goes on without a history, and reports a fault if it needs that block.
+        entries.reset(reader.block(index.file, pointer?, Direction::Forward).ok()?);
+        while entries.step()? {
+            if builder.add(entries.key(), entries.value()).is_none() {
+                cache.insert_derived(id, &Bytes::new());
+                return None;
+            }
+        }
+    }
+    let history = builder.finish();
+    cache.insert_derived(id, &history.0);
+    Some(history)
 }
 
 impl BlockReader {

@@ -11,22 +11,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_engine::{Direction, Error};
+use quorate_engine::Error;
 use quorate_vfs::{UNREADABLE_SECTOR, VfsFile, disk_wait, unreadable_at};
 
 use super::{
     BlockPointer, Format, MAGIC, Tally,
-    block::{Block, BlockCursor},
+    block::Block,
     compression::Stored,
     filter::{self, FilterKind},
-    newest::{NewestIndex, NewestScan},
+    index_cursor::IndexCursor,
 };
 use crate::{
     cache::BlockKind,
     codec::Decoder,
     directory::{Directory, io_error, lock},
     garbage::Samples,
-    keys::{self, Span, SpanBuf, Stem, compare, stem},
+    keys::{self, Span, SpanBuf, Stem, stem},
 };
 
 /// A file with more damaged blocks than this counts as damaged as a whole.
@@ -230,7 +230,7 @@ impl TableFile {
         self.read_checked(pointer).inspect(|bytes| cache.insert(id, BlockKind::Meta, bytes))
     }
 
-    fn index_block(&self, pointer: BlockPointer) -> Result<Block, Fault> {
+    pub(super) fn index_block(&self, pointer: BlockPointer) -> Result<Block, Fault> {
         Block::parse(self.load_meta(pointer)?).ok_or(Fault::malformed(pointer))
     }
 
@@ -281,7 +281,7 @@ impl TableFile {
     }
 
     #[inline]
-    fn root(&self) -> Result<Cow<'_, Block>, Error> {
+    pub(super) fn root(&self) -> Result<Cow<'_, Block>, Error> {
         if let Some(root) = self.pinned_root.get() {
             return Ok(Cow::Borrowed(root));
         }
@@ -442,130 +442,4 @@ pub(super) fn child(index: &Block, nth: usize) -> Option<(BlockPointer, Tally, D
 pub(super) fn tile<'a>(index: &'a Block, nth: usize, start: &'a [u8]) -> Span<'a> {
     let bound = |nth| index.restart(nth).map(|(key, _)| key);
     Span { start: nth.checked_sub(1).and_then(bound).unwrap_or(start), end: bound(nth) }
-}
-
-/// The position of one data block in a file's index.
-pub(crate) struct IndexCursor<'a> {
-    pub(crate) file: &'a TableFile,
-    root: Cow<'a, Block>,
-    /// The entry of `root` that leads to `index`.
-    part: usize,
-    index: Block,
-    /// The entry of `index` that leads to `data`.
-    slot: usize,
-    pub(crate) data: BlockPointer,
-    before: Tally,
-    /// With this, it follows the indexes of the newest entries where they serve.
-    newest: Option<NewestScan<'a>>,
-}
-
-impl<'a> IndexCursor<'a> {
-    /// At the block whose tile has `key`; `None` behind the last one.
-    pub(crate) fn at_or_after(file: &'a TableFile, key: &[u8]) -> Result<Option<Self>, Error> {
-        Self::at_or_after_for(file, key, None)
-    }
-
-    /// The same for a scan that may want only the newest entries.
-    pub(crate) fn at_or_after_for(
-        file: &'a TableFile,
-        key: &[u8],
-        newest: Option<NewestScan<'a>>,
-    ) -> Result<Option<Self>, Error> {
-        Self::find(file, newest, |index| index.first_above(key))
-    }
-
-    /// At the block whose tile has the keys just below `end`; `None` behind the last one.
-    pub(crate) fn before(file: &'a TableFile, end: &[u8]) -> Result<Option<Self>, Error> {
-        Self::find(file, None, |index| {
-            index.search(|nth| Some(compare(index.restart(nth)?.0, end).is_lt()))
-        })
-    }
-
-    fn find(
-        file: &'a TableFile,
-        newest: Option<NewestScan<'a>>,
-        choose: impl Fn(&Block) -> Option<usize>,
-    ) -> Result<Option<Self>, Error> {
-        let root = file.root()?;
-        let part = choose(&root).ok_or_else(|| file.malformed())?;
-        (part < root.restarts()).then(|| Self::enter(file, root, part, newest, choose)).transpose()
-    }
-
-    fn enter(
-        file: &'a TableFile,
-        root: Cow<'a, Block>,
-        part: usize,
-        newest: Option<NewestScan<'a>>,
-        choose: impl Fn(&Block) -> Option<usize>,
-    ) -> Result<Self, Error> {
-        let (all, ..) = child(&root, part).ok_or_else(|| file.malformed())?;
-        let serving = |scan| NewestIndex::in_root(&root, part).filter(|index| index.serves(scan));
-        let pointer = newest.and_then(serving).map_or(all, |index| index.pointer);
-        let index = file.index_block(pointer);
-        let index = index.map_err(|fault| file.report(fault, tile(&root, part, &[])))?;
-        let slot = choose(&index).filter(|slot| *slot < index.restarts());
-        let slot = slot.ok_or_else(|| file.malformed())?;
-        let (data, before, _) = child(&index, slot).ok_or_else(|| file.malformed())?;
-        Ok(Self { file, root, part, index, slot, data, before, newest })
-    }
-
-    /// The tile of the data block.
-    pub(crate) fn keys(&self) -> Span<'_> {
-        let start = if self.slot == 0 { tile(&self.root, self.part, &[]).start } else { &[] };
-        tile(&self.index, self.slot, start)
-    }
-
-    pub(crate) fn report(&self, fault: Fault) -> Error {
-        self.file.report(fault, self.keys())
-    }
-
-    /// Moves to the next block; false at the end of the file.
-    pub(crate) fn advance(&mut self, direction: Direction) -> Result<bool, Error> {
-        let next = |nth: usize, block: &Block| match direction {
-            Direction::Forward => Some(nth + 1).filter(|next| *next < block.restarts()),
-            Direction::Reverse => nth.checked_sub(1),
-        };
-        if let Some(slot) = next(self.slot, &self.index) {
-            let (data, before, _) =
-                child(&self.index, slot).ok_or_else(|| self.file.malformed())?;
-            (self.slot, self.data, self.before) = (slot, data, before);
-        } else if let Some(part) = next(self.part, &self.root) {
-            *self =
-                Self::enter(
-                    self.file,
-                    self.root.clone(),
-                    part,
-                    self.newest,
-                    |index| match direction {
-                        Direction::Forward => Some(0),
-                        Direction::Reverse => Some(index.restarts() - 1),
-                    },
-                )?;
-        } else {
-            return Ok(false);
-        }
-        Ok(true)
-    }
-
-    /// Moves to the next block whose tile ends after `key`; false at the end of the file.
-    pub(crate) fn advance_to(&mut self, key: &[u8]) -> Result<bool, Error> {
-        if !self.advance(Direction::Forward)? {
-            return Ok(false);
-        }
-        if self.keys().ends_after(key) {
-            return Ok(true);
-        }
-        Ok(Self::at_or_after_for(self.file, key, self.newest)?.map(|found| *self = found).is_some())
-    }
-
-    fn block(&self) -> Result<Block, Error> {
-        self.file.data_block(self.data).map_err(|fault| self.report(fault))
-    }
-
-    /// Runs `read` on a cursor before the first entry of the data block.
-    fn with_block<T>(&self, read: impl FnOnce(&mut BlockCursor) -> Option<T>) -> Result<T, Error> {
-        let mut entries = BlockCursor::default();
-        entries.reset(self.block()?);
-        read(&mut entries).ok_or_else(|| self.report(Fault::malformed(self.data)))
-    }
 }

@@ -12,6 +12,8 @@ mod compression;
 pub(crate) mod cursor;
 pub(crate) mod file;
 pub(crate) mod filter;
+mod history;
+pub(crate) mod index_cursor;
 pub(crate) mod newest;
 mod verify;
 pub(crate) mod writer;

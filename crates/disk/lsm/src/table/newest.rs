@@ -20,6 +20,12 @@ const ENTRIES_PER_STEM_MIN: usize = 4;
 /// The end of a key in a versioned table. A lower one is newer.
 pub(crate) type KeyVersion = [u8; VERSION_BYTES];
 
+/// Whether `key` ends in a version below `version`.
+#[inline]
+pub(crate) fn is_newer(key: &[u8], version: KeyVersion) -> bool {
+    key.last_chunk().is_some_and(|its| u64::from_be_bytes(*its) < u64::from_be_bytes(version))
+}
+
 /// Collects the first entries of the stems under one index block.
 pub(super) struct NewestBuilder {
     /// With a longer key nothing is copied, since the bounds would be long too.
@@ -119,7 +125,12 @@ impl<'a> NewestIndex<'a> {
     /// Whether a scan may follow it. A first entry stands for its stem only if it is neither too
     /// new for the scan nor cut out of the segment.
     pub(super) fn serves(&self, scan: NewestScan<'_>) -> bool {
-        self.version >= scan.version.as_slice() && self.first_key >= scan.segment_start
+        self.version >= scan.version.as_slice() && self.is_whole_in(scan)
+    }
+
+    /// Whether the segment has cut off none of the first keys that it covers.
+    pub(super) fn is_whole_in(&self, scan: NewestScan<'_>) -> bool {
+        self.first_key >= scan.segment_start
     }
 }
 

@@ -5,6 +5,7 @@ mod compaction;
 mod crashes;
 mod damage;
 mod format;
+mod histories;
 mod memory_only;
 mod model;
 mod ranges;

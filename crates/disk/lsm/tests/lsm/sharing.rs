@@ -1,10 +1,10 @@
 //! The values of a sorted lookup: slices of their buffer if they fill much of it, else copies.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use fastrand::Rng;
-use quorate_engine::{Batch, Durability, Engine};
+use quorate_engine::{ALL_KEYS, Batch, Durability, Engine};
 use quorate_lsm::{Lsm, LsmConfig};
 use quorate_vfs::MemoryVfs;
 
@@ -64,6 +64,20 @@ fn dense_values_in_files_are_not_copied() {
             }
         }
     }
+}
+
+#[test]
+fn one_pass_leaves_the_cache_alone() {
+    let mut engine = filled(3000, LsmConfig::default());
+    engine.commit(Batch::new(), Durability::Durable).unwrap();
+    let mut visited = 0;
+    let scanned = engine.view().unwrap().scan_once(DATA, ALL_KEYS, &mut |_, _| {
+        visited += 1;
+        if visited < 40 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    scanned.unwrap();
+    assert_eq!(visited, 40);
+    assert!(engine.cached_bytes() < 10_000, "{}", engine.cached_bytes());
 }
 
 #[test]

@@ -165,7 +165,7 @@ fn newest_entries_are_kept_apart_only_where_that_pays() {
     };
     assert_eq!(visited(4, 0, 10), 1_000);
     assert_eq!(visited(3, 0, 10), 3_000, "too few versions");
-    assert_eq!(visited(4, 0, 11), 4_000, "the first entries are too new");
+    assert_eq!(visited(4, 0, 11), 3_000, "the first entries are too new");
     assert_eq!(visited(4, 1_024, 10), 4_000, "long keys");
 }
 

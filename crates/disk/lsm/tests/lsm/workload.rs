@@ -131,6 +131,12 @@ pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(),
     let within = pairs().filter(|(key, _)| RangeBounds::<[u8]>::contains(&(low, high), &key[..]));
     let mut expected: Vec<_> = within.collect();
     probe_seeks(view, table, (low, high), &expected, &mut apart)?;
+    let mut once = expected.iter().map(|it| (&it.0[..], &it.1[..]));
+    view.scan_once(table, (low, high), &mut |key, value| {
+        assert_eq!(Some((key, value)), once.next());
+        ControlFlow::Continue(())
+    })?;
+    assert_eq!(once.next(), None);
     let direction = if rng.bool() { Direction::Forward } else { Direction::Reverse };
     if direction == Direction::Reverse {
         expected.reverse();

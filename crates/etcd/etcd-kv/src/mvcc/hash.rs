@@ -267,7 +267,7 @@ pub(crate) fn etcd_key(rev: Rev, tombstone: bool) -> Vec<u8> {
     key
 }
 
-fn push_etcd_key(rev: Rev, tombstone: bool, key: &mut Vec<u8>) {
+pub(crate) fn push_etcd_key(rev: Rev, tombstone: bool, key: &mut Vec<u8>) {
     key.extend_from_slice(&rev.main.to_be_bytes());
     key.push(b'_');
     key.extend_from_slice(&i64::from(rev.sub).to_be_bytes());

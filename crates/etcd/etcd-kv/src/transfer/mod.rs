@@ -18,7 +18,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_engine::{Direction, Durability, Engine, Staged, Table};
+use quorate_engine::{Durability, Engine, Staged, Table};
 use quorate_etcd_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
     cluster::alarm,
     lease,
     mvcc::{
-        hash::etcd_key,
+        hash::{etcd_key, push_etcd_key},
         index,
         read_view::{decode_pair, split},
     },
@@ -221,7 +221,8 @@ impl Dump {
         let range = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
         let mut last = Ok(None);
         let mut passed_bytes = 0;
-        self.reader.view().scan(bucket.table(), range, Direction::Forward, &mut |key, value| {
+        let mut scratch = Vec::new();
+        self.reader.view().scan_once(bucket.table(), range, &mut |key, value| {
             budget.spend_steps(1);
             budget.spend_bytes(value.len());
             passed_bytes += if *bucket == Bucket::Key {
@@ -229,7 +230,7 @@ impl Dump {
             } else {
                 (key.len() + value.len()) as u64
             };
-            let visited = self.row(*bucket, key, value, visit);
+            let visited = self.row(*bucket, key, value, &mut scratch, visit);
             last = visited.map(|()| budget.is_spent().then(|| key.to_vec()));
             if matches!(last, Ok(None)) {
                 ControlFlow::Continue(())
@@ -246,12 +247,15 @@ impl Dump {
         bucket: Bucket,
         key: &[u8],
         value: &[u8],
+        scratch: &mut Vec<u8>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), Error> {
         if bucket == Bucket::Key {
             let (rev, tombstone) = schema::parse_rev_key(key)?;
             if self.outlives_purge(rev, key, value)? {
-                visit(bucket, &etcd_key(rev, tombstone), value);
+                scratch.clear();
+                push_etcd_key(rev, tombstone, scratch);
+                visit(bucket, scratch, value);
             }
         } else if bucket == Bucket::Lease {
             let (id, record) = lease::parse(key, value)?;

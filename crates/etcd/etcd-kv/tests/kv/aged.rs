@@ -132,6 +132,46 @@ fn answers_are_the_models_through_deletions_compactions_flushes_and_restarts() {
     }
 }
 
+/// Repeated scans make the engine rearrange the index in its cache.
+#[test]
+fn repeated_lists_at_old_revisions_are_the_models() {
+    for seed in 0..cases(1, 20) {
+        let rng = &mut Rng::with_seed(seed);
+        let config =
+            LsmConfig { versioned: &VERSIONED_TABLES, block_bytes: 200, ..LsmConfig::default() };
+        let engine = Lsm::open(Arc::new(MemoryVfs::new()), Path::new("/state"), config).unwrap();
+        let mut world = World { store: Store::open(Box::new(engine)).unwrap(), ..World::new() };
+        let mut model = Model::new();
+        for round in 1..=50 {
+            let (low, high) = some_keys(rng);
+            let keys = (0..round.min(16)).filter(|_| rng.u8(..3) > 0);
+            let puts = keys.map(|number| op_put(&key(number), &round.to_string())).collect();
+            let command = match rng.u8(..10) {
+                0 => Command::DeleteRange(delete_request(&low, &high)),
+                1 if round % 4 == 0 => {
+                    let revision = rng.i64(model.compacted.max(0)..=model.revision);
+                    Command::Compaction(pb::CompactionRequest { revision, physical: false })
+                }
+                _ => Command::Txn(txn(vec![], puts, vec![])),
+            };
+            let reply = model.apply(&command);
+            assert_eq!(world.apply_run(&[command]).replies, [reply]);
+            if round % 25 != 0 {
+                continue;
+            }
+            world.store.purge_within(&mut Budget::new(rng.usize(..3_000))).unwrap();
+            world.store.checkpoint().unwrap();
+            for _ in 0..30 {
+                let range =
+                    pb::RangeRequest { limit: rng.i64(0..2) * 9, ..some_range(rng, &model) };
+                let steps = [1, 30, usize::MAX][rng.usize(..3)];
+                let answer = read_in_slices(&world.reader(), &range, steps);
+                assert_eq!(Ok(answer), model.range(&range), "seed {seed}: {range:?}");
+            }
+        }
+    }
+}
+
 fn fill(world: &mut World, numbers: impl Iterator<Item = u32>) -> i64 {
     let puts = numbers.map(|number| op_put(&key(number), "")).collect();
     world.txn(txn(vec![], puts, vec![])).unwrap();
