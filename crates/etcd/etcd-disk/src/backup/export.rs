@@ -25,9 +25,13 @@ use crate::backup::{
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
 };
 
-/// The budget for one chunk, in steps of a [`Budget`]: about 128 KiB, and one pair. The reader may
+/// The budget for one chunk, in steps of a [`Budget`]: about 512 KiB, and one pair. The reader may
 /// be a thread that serves clients.
-const EXPORT_SLICE_STEPS: usize = 256;
+const EXPORT_SLICE_STEPS: usize = 1024;
+/// The budget for a slice of the measuring pass, which takes about as long and keeps nothing.
+const MEASURING_SLICE_STEPS: usize = 4 * EXPORT_SLICE_STEPS;
+/// The same between two reports of its progress.
+const REPORTED_SLICE_STEPS: usize = 256;
 /// A file is synced whenever it has grown by this much, so that no sync of a log on the same disk
 /// waits for more.
 const EXPORT_SYNC_BYTES: u64 = 8 << 20;
@@ -91,7 +95,7 @@ impl Export {
         let mut tell = Stage::Measure.begin(in_use_bytes, meter);
         while let (None, Some((dump, _))) = (self.layout, &self.pass) {
             tell(dump.passed_bytes());
-            self.next().transpose()?;
+            self.slice(REPORTED_SLICE_STEPS).transpose()?;
         }
         Ok(self.size_bytes())
     }
@@ -122,8 +126,18 @@ impl Export {
         self.pass = Some((Dump::new(self.reader.clone()), writer));
     }
 
-    fn advance(&mut self, mut dump: Dump, mut writer: BoltWriter) -> Result<Bytes, Error> {
-        let budget = &mut Budget::new(EXPORT_SLICE_STEPS);
+    fn slice(&mut self, steps: usize) -> Option<Result<Bytes, Error>> {
+        let (dump, writer) = self.pass.take()?;
+        Some(self.failure.take().map_or_else(|| self.advance(dump, writer, steps), Err))
+    }
+
+    fn advance(
+        &mut self,
+        mut dump: Dump,
+        mut writer: BoltWriter,
+        steps: usize,
+    ) -> Result<Bytes, Error> {
+        let budget = &mut Budget::new(steps);
         if !dump.advance(budget, &mut |bucket, key, value| writer.put(bucket.name(), key, value))? {
             let chunk = writer.take();
             self.pass = Some((dump, writer));
@@ -142,8 +156,7 @@ impl Iterator for Export {
     type Item = Result<Bytes, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (dump, writer) = self.pass.take()?;
-        Some(self.failure.take().map_or_else(|| self.advance(dump, writer), Err))
+        self.slice(if self.layout.is_some() { EXPORT_SLICE_STEPS } else { MEASURING_SLICE_STEPS })
     }
 }
 

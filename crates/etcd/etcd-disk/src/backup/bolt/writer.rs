@@ -34,30 +34,44 @@ impl Layout {
 #[derive(Debug)]
 pub(crate) struct BoltWriter {
     pages: Pages,
-    buckets: BTreeMap<&'static str, Tree>,
+    /// The last one had the last pair.
+    buckets: Vec<(&'static str, Tree)>,
 }
 
 impl BoltWriter {
     /// A file with these buckets. Without a layout it only measures.
     pub(crate) fn new(buckets: impl Iterator<Item = &'static str>, layout: Option<Layout>) -> Self {
-        let mut pages = Pages { next: 0, out: layout.map(|_| Vec::new()) };
+        let mut pages = Pages { next: 0, out: layout.map(|_| Vec::new()), chunk_bytes: 0 };
         for transaction in 0..FREELIST_PAGE {
             let meta = layout.map(|layout| meta(layout, transaction)).unwrap_or_default();
             pages.push(META, 0, [&meta, &[]]);
         }
         pages.push(FREELIST, 0, [&[], &[]]);
-        Self { pages, buckets: buckets.map(|name| (name, Tree::default())).collect() }
+        let mut writer = Self { pages, buckets: Vec::new() };
+        buckets.for_each(|name| writer.enter(name));
+        writer
     }
 
     /// Adds a pair, whose key is greater than all before it in its bucket.
     pub(crate) fn put(&mut self, bucket: &'static str, key: &[u8], value: &[u8]) {
-        self.buckets.entry(bucket).or_default().put(&mut self.pages, key, value);
+        if self.buckets.last().is_none_or(|(name, _)| *name != bucket) {
+            self.enter(bucket);
+        }
+        let (_, tree) = self.buckets.last_mut().expect("a bucket was entered");
+        tree.put(&mut self.pages, key, value);
+    }
+
+    /// Makes `bucket` the last one, and creates it if it is new.
+    fn enter(&mut self, bucket: &'static str) {
+        let known = self.buckets.iter().position(|(name, _)| *name == bucket);
+        let tree = known.map(|nth| self.buckets.remove(nth).1);
+        self.buckets.push((bucket, tree.unwrap_or_default()));
     }
 
     /// Closes all nodes.
     pub(crate) fn finish(&mut self) -> Layout {
         let mut top = Tree { flags: IS_BUCKET, ..Tree::default() };
-        for (name, tree) in std::mem::take(&mut self.buckets) {
+        for (name, tree) in self.buckets.drain(..).collect::<BTreeMap<_, _>>() {
             let bucket = [tree.finish(&mut self.pages).to_le_bytes(), [0; 8]];
             top.put(&mut self.pages, name.as_bytes(), bucket.as_flattened());
         }
@@ -66,7 +80,9 @@ impl BoltWriter {
 
     /// The pages that were closed since the last call.
     pub(crate) fn take(&mut self) -> Bytes {
-        self.pages.out.as_mut().map(std::mem::take).unwrap_or_default().into()
+        let chunk = self.pages.out.as_mut().map(std::mem::take).unwrap_or_default();
+        self.pages.chunk_bytes = chunk.len();
+        chunk.into()
     }
 }
 
@@ -85,23 +101,42 @@ fn meta(layout: Layout, transaction: u64) -> Vec<u8> {
 #[derive(Debug)]
 struct Pages {
     next: u64,
+    /// `None` while the file is only measured.
     out: Option<Vec<u8>>,
+    /// The size of the last chunk, which the next one is likely to have.
+    chunk_bytes: usize,
 }
 
 impl Pages {
     /// Adds a node, and returns its first page.
     fn push(&mut self, kind: u16, elements: usize, [table, data]: [&[u8]; 2]) -> u64 {
+        self.push_with(kind, elements, table.len() + data.len(), |out| {
+            out.extend_from_slice(table);
+            out.extend_from_slice(data);
+        })
+    }
+
+    /// The same for a node whose `content_bytes` are appended by `write`, unless it only measures.
+    fn push_with(
+        &mut self,
+        kind: u16,
+        elements: usize,
+        content_bytes: usize,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> u64 {
         let page = self.next;
-        let bytes = HEADER_BYTES + table.len() + data.len();
+        let bytes = HEADER_BYTES + content_bytes;
         let pages = bytes.div_ceil(PAGE_BYTES);
         self.next += pages as u64;
         if let Some(out) = &mut self.out {
+            if out.is_empty() {
+                out.reserve(self.chunk_bytes + self.chunk_bytes / 8);
+            }
             out.put_u64_le(page);
             out.put_u16_le(kind);
             out.put_u16_le(narrow(elements));
             out.put_u32_le(narrow(pages - 1));
-            out.put_slice(table);
-            out.put_slice(data);
+            write(out);
             out.put_bytes(0, pages * PAGE_BYTES - bytes);
         }
         page
@@ -128,44 +163,74 @@ struct Child {
     page: u64,
 }
 
+impl Child {
+    /// Its size in a branch.
+    fn bytes(&self) -> usize {
+        ELEMENT_BYTES + self.first.len()
+    }
+}
+
 /// The right edge of a tree.
 #[derive(Debug, Default)]
 struct Tree {
     flags: u32,
     /// The sizes of key and value of each pair in the open leaf.
     sizes: Vec<(usize, usize)>,
+    /// Their keys and values; only the first key while the file is measured.
     data: Vec<u8>,
+    data_bytes: usize,
     /// The open branches, from the bottom.
-    levels: Vec<Vec<Child>>,
+    levels: Vec<Branch>,
+}
+
+#[derive(Debug)]
+struct Branch {
+    children: Vec<Child>,
+    /// The size of their elements and keys.
+    bytes: usize,
+}
+
+impl Branch {
+    fn of(child: Child) -> Self {
+        Self { bytes: child.bytes(), children: vec![child] }
+    }
 }
 
 impl Tree {
     fn put(&mut self, pages: &mut Pages, key: &[u8], value: &[u8]) {
-        let used = HEADER_BYTES + self.sizes.len() * ELEMENT_BYTES + self.data.len();
+        let used = HEADER_BYTES + self.sizes.len() * ELEMENT_BYTES + self.data_bytes;
         let unused = used.next_multiple_of(PAGE_BYTES) - used;
         if ELEMENT_BYTES + key.len() + value.len() > unused && used >= unused * USED_PER_UNUSED {
             let leaf = self.close_leaf(pages);
             self.adopt(pages, leaf);
         }
+        if pages.out.is_some() {
+            self.data.extend_from_slice(key);
+            self.data.extend_from_slice(value);
+        } else if self.sizes.is_empty() {
+            self.data.extend_from_slice(key);
+        }
         self.sizes.push((key.len(), value.len()));
-        self.data.put_slice(key);
-        self.data.put_slice(value);
+        self.data_bytes += key.len() + value.len();
     }
 
     fn close_leaf(&mut self, pages: &mut Pages) -> Child {
-        let mut table = Vec::new();
-        let mut at = self.sizes.len() * ELEMENT_BYTES;
-        for &(key, value) in &self.sizes {
-            for field in [self.flags, narrow(at - table.len()), narrow(key), narrow(value)] {
-                table.put_u32_le(field);
+        let table_bytes = self.sizes.len() * ELEMENT_BYTES;
+        let page = pages.push_with(LEAF, self.sizes.len(), table_bytes + self.data_bytes, |out| {
+            // From an element to its key.
+            let mut distance = table_bytes;
+            for &(key, value) in &self.sizes {
+                let element = [self.flags, narrow(distance), narrow(key), narrow(value)];
+                out.extend_from_slice(element.map(u32::to_le_bytes).as_flattened());
+                distance = distance + key + value - ELEMENT_BYTES;
             }
-            at += key + value;
-        }
-        let page = pages.push(LEAF, self.sizes.len(), [&table, &self.data]);
+            out.extend_from_slice(&self.data);
+        });
         let first = self.sizes.first().and_then(|(key, _)| self.data.get(..*key));
         let child = Child { first: first.unwrap_or_default().to_vec(), page };
         self.sizes.clear();
         self.data.clear();
+        self.data_bytes = 0;
         child
     }
 
@@ -173,26 +238,23 @@ impl Tree {
     /// get one more at the end.
     fn adopt(&mut self, pages: &mut Pages, mut child: Child) {
         for level in &mut self.levels {
-            let bytes = level
-                .iter()
-                .chain([&child])
-                .map(|child| ELEMENT_BYTES + child.first.len())
-                .sum::<usize>();
-            if level.len() < 2 || HEADER_BYTES + bytes <= PAGE_BYTES {
-                level.push(child);
+            let bytes = level.bytes + child.bytes();
+            if level.children.len() < 2 || HEADER_BYTES + bytes <= PAGE_BYTES {
+                level.children.push(child);
+                level.bytes = bytes;
                 return;
             }
-            child = pages.push_branch(std::mem::replace(level, vec![child]));
+            child = pages.push_branch(std::mem::replace(level, Branch::of(child)).children);
         }
-        self.levels.push(vec![child]);
+        self.levels.push(Branch::of(child));
     }
 
     /// Closes all nodes, and returns the root's page.
     fn finish(mut self, pages: &mut Pages) -> u64 {
         let mut child = self.close_leaf(pages);
         for mut level in self.levels {
-            level.push(child);
-            child = pages.push_branch(level);
+            level.children.push(child);
+            child = pages.push_branch(level.children);
         }
         child.page
     }

@@ -63,12 +63,12 @@ fn a_backup_is_the_same_however_far_the_purge_has_come() {
 #[test]
 fn chunks_are_small_and_know_the_whole() {
     let mut store = sample();
-    (0..300).for_each(|number| apply(&mut store, &put(&format!("k{number}"), 2100, 0)));
+    (0..600).for_each(|number| apply(&mut store, &put(&format!("k{number}"), 2100, 0)));
     let mut export = Export::new(store.reader(), Provenance::default());
     let sizes: Vec<u64> = export.by_ref().map(|chunk| chunk.unwrap().len() as u64).collect();
     assert_eq!(sizes.iter().sum::<u64>(), export.size_bytes());
     assert!(
-        sizes.iter().all(|size| *size < 224 << 10) && export.size_bytes() < 800_000,
+        sizes.iter().all(|size| *size < 576 << 10) && export.size_bytes() < 1_600_000,
         "{sizes:?}"
     );
 }
@@ -78,7 +78,8 @@ fn trees_of_every_shape_are_read_again_and_have_no_only_child() {
     for (count, key_bytes) in (0..60).flat_map(|count| [(count, 1300), (count, 5000)]) {
         let pairs: Pairs = (0..count).map(|at| (vec![at + 2; key_bytes], vec![9; 2700])).collect();
         let content = written("key", &pairs);
-        assert!(content.chunks(4096).filter(|page| is_branch(page)).all(|page| page[10] > 1));
+        let mut branches = content.chunks(4096).filter(|page| is_branch(page));
+        assert!(branches.all(|page| (2..=4).contains(&page[10])));
         let file = holding(&content).open(Path::new(FILE), Open::Read).unwrap();
         let mut found = Pairs::new();
         let note = |item: Item<'_>| {
