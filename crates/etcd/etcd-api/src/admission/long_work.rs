@@ -7,7 +7,8 @@
 //! client that leaves drops its request, and with it the work.
 //!
 //! A slice that needs the disk runs on a [reader](super::readers). It takes a turn too, but gives
-//! that up when it begins to wait.
+//! that up when it begins to wait. While several turns are in use, the slices of reads with one
+//! answer also go to free readers, so that each turn has a processor.
 //!
 //! Only a task that will be polled again may stay in the queue: a turn granted to a stream whose
 //! client has stopped reading would be lost to all others. So a stream [leaves](Turns::leave) the

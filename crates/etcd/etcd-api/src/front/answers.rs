@@ -100,7 +100,7 @@ impl Front {
             open
         };
         while work.held_bytes() < LARGE_BYTES {
-            work = match self.slice_from(source, work).await? {
+            work = match self.slice_from(source, work, LARGE_BYTES).await? {
                 Some((work, None)) => work,
                 Some((_, Some(response))) => {
                     return Ok(Some(PermittedResponse { response, permit: None }));
@@ -131,8 +131,10 @@ impl Front {
             permit
         };
         let mut overdraft: Option<Permit> = None;
+        // Below this, none of the checks between two slices can apply.
+        let unchecked = usize::try_from(reserved).unwrap_or(usize::MAX).min(limits.read_bytes_max);
         loop {
-            work = match self.slice_from(source, work).await? {
+            work = match self.slice_from(source, work, unchecked).await? {
                 Some((work, None)) => work,
                 Some((work, Some(response))) => {
                     permit.set_weight(work.held_bytes() as u64);
@@ -191,9 +193,10 @@ impl Front {
         &self,
         source: Source,
         work: W,
+        held_bytes_max: usize,
     ) -> Result<Option<Sliced<W>>, ServerError> {
         match source {
-            Source::Memory => self.warm_slice(work).await,
+            Source::Memory => self.warm_slice(work, held_bytes_max).await,
             Source::Disk => self.cold_slice(work).await.map(Some),
         }
     }

@@ -1,9 +1,9 @@
 //! Runs the slices of [long work](crate::admission::long_work): on the serving thread, or on a
-//! [reader](crate::admission::readers) if they need the disk.
+//! [reader](crate::admission::readers) if they need the disk or run beside another slice.
 
 use std::sync::Arc;
 
-use quorate_etcd_kv::Budget;
+use quorate_etcd_kv::{Budget, ReadError};
 use quorate_rpc::admission::Permit;
 use quorate_vfs::disk_wait;
 use tokio::sync::oneshot;
@@ -17,6 +17,9 @@ use crate::{
     },
     backend::ServerError,
 };
+
+/// The most slices that a warm read runs in one turn on a reader, while no other waits for a turn.
+const SLICES_PER_TRIP_MAX: usize = 4;
 
 impl Front {
     /// The budget of one slice.
@@ -34,17 +37,56 @@ impl Front {
         }
     }
 
-    /// Waits for a turn, runs a slice on this thread, and yields. `None` if it needs the disk.
+    /// Waits for a turn, runs a slice, and yields. `None` if it needs the disk. More slices may
+    /// follow in that turn while the work holds less than `held_bytes_max`.
     pub(super) async fn warm_slice<W: Slices>(
         &self,
         mut work: W,
+        held_bytes_max: usize,
     ) -> Result<Option<Sliced<W>>, ServerError> {
         let turn = self.admission.slices.acquire(self.client, 1)?.await;
+        // Two turns on one serving thread would leave a core idle. A lone read saves the trip.
+        if self.admission.slices.load().used > 1
+            && let Some(reader) = self.free_reader()
+        {
+            return self.warm_trip(reader, Turn(turn), work, held_bytes_max).await;
+        }
         let outcome = self.in_memory(|| work.advance(&mut self.slice())).transpose()?;
         if matches!(outcome, Some(None)) {
             give_way(turn).await;
         }
         Ok(outcome.map(|answer| (work, answer)))
+    }
+
+    /// Runs slices on a reader, but from memory only, since the work stays in the warm lane.
+    async fn warm_trip<W: Slices>(
+        &self,
+        reader: Permit,
+        turn: Turn,
+        mut work: W,
+        held_bytes_max: usize,
+    ) -> Result<Option<Sliced<W>>, ServerError> {
+        let admission = Arc::clone(&self.admission);
+        let steps = self.settings.limits.slice_steps;
+        let slices = move || {
+            for _ in 0..SLICES_PER_TRIP_MAX {
+                if let Some(answer) = work.advance(&mut Budget::new(steps))? {
+                    return Ok((work, Some(answer)));
+                }
+                if work.held_bytes() >= held_bytes_max || admission.slices.load().waiting > 0 {
+                    break;
+                }
+            }
+            Ok::<_, ReadError>((work, None))
+        };
+        let outcome = self.on_reader(reader, Some(turn), || disk_wait::memory_only(slices)).await?;
+        Ok(outcome.transpose()?)
+    }
+
+    /// A reader of long work, if one is free at once.
+    pub(super) fn free_reader(&self) -> Option<Permit> {
+        self.admission.pool.get()?;
+        self.admission.long_readers.try_acquire(self.client, 1)
     }
 
     /// Waits for a reader and a turn, and runs a slice that may wait for the disk.

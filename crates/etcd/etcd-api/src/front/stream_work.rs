@@ -11,10 +11,11 @@ use std::{
 };
 
 use quorate_etcd_kv::{Budget, ReadError};
+use quorate_rpc::admission::Permit;
 
 use crate::{
     admission::{
-        long_work::Turns,
+        long_work::{Turn, Turns},
         readers::{ReadJob, ReaderQueue, abandoned},
     },
     backend::ServerError,
@@ -65,16 +66,13 @@ impl<W: Send + 'static, T: Send + 'static> StreamWork<W, T> {
                 ready!(self.reader.poll(&front.admission.long_readers, front.client, cx))?;
             }
             let turn = ready!(self.turns.poll(&front.admission, front.client, cx));
-            let slice = self.slice;
-            let mut budget = front.slice();
             if let Some(reader) = self.reader.take() {
-                let mut work = self.work.take().ok_or_else(abandoned)?;
-                self.job = Some(front.on_reader(reader, Some(turn), move || {
-                    let outcome = slice(&mut work, &mut budget);
-                    (work, outcome)
-                }));
+                let work = self.work.take().ok_or_else(abandoned)?;
+                self.begin_job(front, reader, turn, work);
                 continue;
             }
+            let slice = self.slice;
+            let mut budget = front.slice();
             let work = self.work.as_mut().ok_or_else(abandoned)?;
             let outcome = front.in_memory(|| slice(work, &mut budget));
             self.turns.pass_on(turn);
@@ -83,6 +81,27 @@ impl<W: Send + 'static, T: Send + 'static> StreamWork<W, T> {
                 None => self.is_cold = true,
             }
         }
+    }
+
+    /// Begins the next slice on a reader, to run while the last one is sent, if a reader and a turn
+    /// are free at once. It queues for neither, and the job releases both, so a stream that is
+    /// never polled again holds only the slice's result.
+    pub(crate) fn read_ahead(&mut self, front: &Front) {
+        if let Some(reader) = front.free_reader()
+            && let Some(turn) = front.admission.slices.try_acquire(front.client, 1)
+            && let Some(work) = self.work.take()
+        {
+            self.begin_job(front, reader, Turn(turn), work);
+        }
+    }
+
+    fn begin_job(&mut self, front: &Front, reader: Permit, turn: Turn, mut work: W) {
+        let slice = self.slice;
+        let mut budget = front.slice();
+        self.job = Some(front.on_reader(reader, Some(turn), move || {
+            let outcome = slice(&mut work, &mut budget);
+            (work, outcome)
+        }));
     }
 
     /// As [`Turns::leave`]. A slice that a reader has begun goes on.

@@ -16,7 +16,7 @@ use quorate_etcd_kv::{
     watch::{EventPart, WatchMessage},
 };
 use quorate_etcd_proto::{
-    etcdserverpb::{RangeResponse, RangeStreamResponse},
+    etcdserverpb::{RangeResponse, RangeStreamResponse, SnapshotResponse},
     mvccpb::{Event, KeyValue},
 };
 use quorate_rpc::{
@@ -79,6 +79,10 @@ impl PushEtcd for Segments {
         {
             self.push_nested(1, range.encoded_len());
             push_range(self, range);
+        } else if let Some(piece) = any.downcast_ref::<SnapshotResponse>()
+            && !piece.blob.is_empty()
+        {
+            push_snapshot(self, piece);
         } else {
             self.push_copied(message);
         }
@@ -131,6 +135,14 @@ fn push_range(out: &mut Segments, range: &RangeResponse) {
     out.push_copied(&RangeResponse { header: range.header, ..RangeResponse::default() });
     out.push_pairs(&range.kvs);
     out.end_range(range);
+}
+
+fn push_snapshot(out: &mut Segments, piece: &SnapshotResponse) {
+    let SnapshotResponse { header, remaining_bytes, ref blob, ref version } = *piece;
+    out.push_copied(&SnapshotResponse { header, remaining_bytes, ..SnapshotResponse::default() });
+    out.push_nested(3, blob.len());
+    out.push_between(blob);
+    out.push_copied(&SnapshotResponse { version: version.clone(), ..SnapshotResponse::default() });
 }
 
 fn push_watch(out: &mut Segments, watch: &WatchMessage) {
@@ -269,6 +281,11 @@ mod tests {
             check(&RangeStreamResponse { range_response: Some(range) });
         }
         check(&RangeStreamResponse { range_response: None });
+        for (blob_bytes, version_bytes) in [(32, 5), (32 << 10, 5), (32 << 10, 0), (0, 5_000)] {
+            let blob = vec![7; blob_bytes].into();
+            let version = "3".repeat(version_bytes);
+            check(&SnapshotResponse { header: HEADER, remaining_bytes: 300, blob, version });
+        }
     }
 
     #[test]

@@ -3,8 +3,9 @@
 //! Both the stream and what is inside are etcd's, so its tools save, check and restore it
 //! (`docs/formats/backup.md`).
 //!
-//! The state is read as the client consumes it, on a reader and in turn with all other long work: a
-//! snapshot whose client does not read costs one chunk, and one whose client leaves ends.
+//! The state is read as the client consumes it, on a reader and in turn with all other long work.
+//! One chunk is read while the one before is sent. So a snapshot whose client does not read costs
+//! two chunks, and one whose client leaves ends.
 //!
 //! Sources: etcd `server/etcdserver/api/v3rpc/maintenance.go`; `hasChecksum` in
 //! `client/v3/snapshot/v3_snapshot.go`.
@@ -57,15 +58,7 @@ pub async fn snapshot(
     // Checked second, so the state that permits the call is not older than the one that is sent.
     front.check_token()?;
     front.permitted(|access| access.privilege(Privilege::Backup))?;
-    let cutter = Cutter {
-        version: front.settings.minor_version(),
-        size_bytes: 0,
-        sent_bytes: 0,
-        hash: Hasher(digest::Context::new(&SHA256)),
-        rest: BytesMut::new(),
-        source: Some(source),
-        ready: VecDeque::new(),
-    };
+    let cutter = Cutter::new(source, front.settings.minor_version());
     let cutter = Some(StreamWork::on_readers(cutter, |cutter, _| {
         cutter.read();
         Ok((std::mem::take(&mut cutter.ready), cutter.source.is_none()))
@@ -115,6 +108,8 @@ impl Stream for SnapshotPieces {
             this.ready = pieces;
             if are_last {
                 this.cutter = None;
+            } else {
+                cutter.read_ahead(&this.front);
             }
         }
     }
@@ -145,13 +140,25 @@ impl fmt::Debug for Hasher {
 }
 
 impl Cutter {
+    fn new(source: SnapshotStream, version: String) -> Self {
+        Self {
+            version,
+            size_bytes: 0,
+            sent_bytes: 0,
+            hash: Hasher(digest::Context::new(&SHA256)),
+            rest: BytesMut::new(),
+            source: Some(source),
+            ready: VecDeque::new(),
+        }
+    }
+
     /// Reads the next chunk of the source. An error ends the stream without a hash, so that no
     /// client takes a part for the whole.
     fn read(&mut self) {
         match self.source.as_mut().and_then(|source| source.chunks.next()) {
             Some(Ok((chunk, size_bytes))) => {
                 self.size_bytes = size_bytes;
-                self.rest.extend_from_slice(&chunk);
+                self.cut(chunk);
             }
             Some(Err(error)) => {
                 self.source = None;
@@ -162,10 +169,22 @@ impl Cutter {
                 self.seal();
             }
         }
-        while self.rest.len() >= PIECE_BYTES {
-            let piece = self.rest.split_to(PIECE_BYTES).freeze();
-            let piece = self.piece(piece);
+    }
+
+    /// Queues the pieces that `chunk` completes. Only one that spans two chunks is a copy.
+    fn cut(&mut self, mut chunk: Bytes) {
+        while self.rest.len() + chunk.len() >= PIECE_BYTES {
+            let mut blob = chunk.split_to(PIECE_BYTES - self.rest.len());
+            if !self.rest.is_empty() {
+                self.rest.extend_from_slice(&blob);
+                blob = std::mem::take(&mut self.rest).freeze();
+            }
+            let piece = self.piece(blob);
             self.ready.push_back(Ok(piece));
+        }
+        if !chunk.is_empty() {
+            self.rest.reserve(PIECE_BYTES - self.rest.len());
+            self.rest.extend_from_slice(&chunk);
         }
     }
 
@@ -187,6 +206,30 @@ impl Cutter {
             remaining_bytes: self.size_bytes.saturating_sub(self.sent_bytes),
             blob,
             version: self.version.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_are_whole_whatever_the_chunks() {
+        let sizes = [0, 1, 4096, PIECE_BYTES - 1, PIECE_BYTES, 2 * PIECE_BYTES + 4096];
+        for choice in 0..sizes.len().pow(3) {
+            let size = |place| sizes[choice / sizes.len().pow(place) % sizes.len()];
+            let chunks = [0, 1, 2].map(|nth| Bytes::from(vec![nth; size(nth.into())]));
+            let all = chunks.concat();
+            let size_bytes = all.len() as u64;
+            let chunks = Box::new(chunks.into_iter().map(move |chunk| Ok((chunk, size_bytes))));
+            let mut cutter = Cutter::new(SnapshotStream { chunks }, String::new());
+            while cutter.source.is_some() {
+                cutter.read();
+            }
+            let hash = digest::digest(&SHA256, &all);
+            let blobs = cutter.ready.into_iter().map(|piece| piece.unwrap().blob);
+            assert!(blobs.eq(all.chunks(PIECE_BYTES).chain([hash.as_ref()])), "{choice}");
         }
     }
 }

@@ -90,7 +90,7 @@ impl Disk {
         Ok(())
     }
 
-    fn reads(&self) -> usize {
+    pub(crate) fn reads(&self) -> usize {
         self.reads.lock().unwrap().len()
     }
 
@@ -106,8 +106,13 @@ impl Disk {
         }
     }
 
+    /// The number of jobs that wait for the test.
+    pub(crate) fn jobs(&self) -> usize {
+        self.jobs.lock().unwrap().len()
+    }
+
     /// Polls until there is a result. Only the jobs in between may read the disk.
-    fn until<T>(&self, mut poll: impl FnMut() -> Option<T>) -> T {
+    pub(crate) fn until<T>(&self, mut poll: impl FnMut() -> Option<T>) -> T {
         loop {
             let reads = self.reads();
             let outcome = poll();
@@ -187,11 +192,11 @@ fn server(disk: &Arc<Disk>) -> Memory {
 }
 
 /// About ten values a slice.
-fn limits() -> Limits {
+pub(crate) fn limits() -> Limits {
     Limits { slice_steps: 280, slices_at_once: 1, ..Limits::default() }
 }
 
-fn front(limits: Limits) -> (Arc<Front>, Arc<Disk>, Memory) {
+pub(crate) fn front(limits: Limits) -> (Arc<Front>, Arc<Disk>, Memory) {
     let disk = Arc::<Disk>::default();
     let server = server(&disk);
     let settings = Settings { limits, ..Settings::default() };
@@ -201,7 +206,7 @@ fn front(limits: Limits) -> (Arc<Front>, Arc<Disk>, Memory) {
     (front, disk, server)
 }
 
-fn list(prefix: &str) -> RangeRequest {
+pub(crate) fn list(prefix: &str) -> RangeRequest {
     let key = format!("{prefix}/").into();
     let range_end = format!("{prefix}0").into();
     RangeRequest { key, range_end, ..RangeRequest::default() }
@@ -211,7 +216,7 @@ fn get(key: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), ..RangeRequest::default() }
 }
 
-fn range(front: &Arc<Front>, request: RangeRequest) -> Asked<RangeResponse> {
+pub(crate) fn range(front: &Arc<Front>, request: RangeRequest) -> Asked<RangeResponse> {
     ask(front, async move |front| kv::range(&front, request).await)
 }
 

@@ -21,6 +21,7 @@ mod fairness;
 mod frames;
 mod gateway;
 mod http;
+mod idle_cores;
 mod kv;
 mod lease;
 mod limits;
