@@ -13,6 +13,9 @@
 //! with evidence is corrupt, and gives [`LogError::Corrupt`]. The log never truncates acknowledged
 //! data (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
 //!
+//! **Overlapped syncs.** On a slow disk, a batch may be appended while earlier ones are being
+//! synced; see [`Wal::append_overlapped`].
+//!
 //! **Space.** Segments are preallocated and recycled; a new file is prewritten a little ahead of
 //! small batches. The first batch of each segment holds the state of every group, so only entries
 //! keep old segments alive. When more than half of the closed segments (and one segment more) is
@@ -37,7 +40,9 @@ mod error;
 mod format;
 mod fuzz;
 mod index;
+mod ledger;
 mod marks;
+mod overlap;
 mod reading;
 mod record;
 mod recover;
@@ -47,7 +52,7 @@ mod segments;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use quorate_node::{Entry, GroupLog, LogError, LogRecord, LogStore};
 use quorate_raft::{EntryMeta, EntryRange, GroupId, Index};
@@ -57,18 +62,19 @@ pub use self::config::{
 };
 #[doc(hidden)]
 pub use self::fuzz::{decode_records, decode_segment, forged_headers};
-pub use self::salvage::salvage_entries;
 use self::{
     batch::{FRAME_BYTES, records_bytes, rewrites_bytes},
     format::{BatchWriter, DATA_START, Expected, SegmentHeader},
     index::{GroupState, LogIndex},
+    ledger::Ledger,
     marks::{Mark, Marks},
     reading::Run,
     recover::{Replayed, Unsettled},
-    rewrite::RewriteQueue,
+    rewrite::{Rewrite, RewriteQueue},
     segments::Segments,
 };
-use quorate_vfs::{Vfs, VfsLock};
+pub use self::{overlap::PendingSync, salvage::salvage_entries};
+use quorate_vfs::Vfs;
 
 const LOCK_FILE_NAME: &str = "LOCK";
 
@@ -76,15 +82,12 @@ const LOCK_FILE_NAME: &str = "LOCK";
 #[derive(Debug)]
 pub struct Wal {
     segments: Segments,
-    marks: Marks,
     index: LogIndex,
     writer: BatchWriter,
     /// The expected header values of the next batch.
     next: Expected,
     /// Its offset in the current segment.
     end: u64,
-    /// The last batch known to be durable.
-    synced: u64,
     /// The segment has no batch yet, so the next one must record the state of every group.
     checkpoint_due: bool,
     /// A write or a sync failed, or is under way.
@@ -92,7 +95,8 @@ pub struct Wal {
     rewrites: RewriteQueue,
     stats: WalStats,
     config: WalConfig,
-    _lock: Box<dyn VfsLock>,
+    /// The last field, since it holds the directory's lock.
+    ledger: Arc<Ledger>,
 }
 
 impl Wal {
@@ -127,18 +131,16 @@ impl Wal {
         };
         let mut wal = Self {
             segments,
-            marks,
             index: replayed.index,
             writer: BatchWriter::default(),
             next: replayed.expected,
             end: replayed.end,
-            synced: 0,
             checkpoint_due: replayed.segment_is_empty,
             failed: false,
             rewrites: RewriteQueue::default(),
             stats: WalStats::default(),
             config,
-            _lock: lock,
+            ledger: Arc::new(Ledger::new(marks, lock, replayed.expected.batch - 1)),
         };
         let groups = wal.recovered()?;
         wal.announce(&replayed.unsettled)?;
@@ -241,26 +243,50 @@ impl Wal {
             self.write_current(tail, *start)?;
             self.sync_current()?;
         }
-        self.synced = self.next.batch - 1;
         self.next.opening += 1;
         if found.segment_is_old {
             self.begin_segment(FRAME_BYTES + self.checkpoint_bytes())?;
         }
         self.make_room(0)?;
-        self.write_batch(&[], &[])?;
+        self.write_batch(&[], &[], 0)?;
         self.sync_batches()?;
-        self.marks.sync()?;
+        self.ledger.sync_marks()?;
         found.strays.iter().try_for_each(|number| self.segments.retire_file(*number, 0))?;
         self.failed = false;
         Ok(())
     }
 
     fn check_usable(&self) -> Result<(), LogError> {
-        if self.failed {
-            let source = io::Error::other("an earlier write or sync failed, which is final");
-            return Err(error::io(self.segments.dir(), "use the log", source));
+        if self.failed || self.ledger.has_failed() {
+            return Err(error::failed_before(self.segments.dir()));
         }
         Ok(())
+    }
+
+    /// Makes room for a batch of `records` and `spare_bytes` more. Returns the entries that the
+    /// batch also copies forward.
+    #[inline]
+    fn prepare(
+        &mut self,
+        records: &[LogRecord<'_>],
+        spare_bytes: u64,
+    ) -> Result<Vec<Rewrite>, LogError> {
+        let wanted_bytes = records_bytes(records);
+        if wanted_bytes > BATCH_BYTES_MAX {
+            let what = format!("append {wanted_bytes} bytes, more than {BATCH_BYTES_MAX}");
+            return Err(error::io(self.segments.dir(), &what, io::ErrorKind::InvalidInput.into()));
+        }
+        let wanted_bytes = wanted_bytes + spare_bytes;
+        let mut rewrites = self.plan_rewrites()?;
+        match self.make_room(wanted_bytes + rewrites_bytes(&rewrites)) {
+            // Skip copying on a full disk; the records alone may still fit.
+            Err(LogError::Full { .. }) if !rewrites.is_empty() => {
+                rewrites.clear();
+                self.make_room(wanted_bytes)?;
+            }
+            other => other?,
+        }
+        Ok(rewrites)
     }
 
     /// Begins another segment when a batch with records of `records_bytes` does not fit into this
@@ -271,10 +297,8 @@ impl Wal {
         if self.end + FRAME_BYTES + checkpoint + records_bytes <= size_bytes {
             return Ok(());
         }
-        if self.synced + 1 < self.next.batch {
-            self.failed = true;
-            self.sync_batches()?;
-            self.failed = false;
+        if self.ledger.synced() + 1 < self.next.batch {
+            self.sync()?;
         }
         let needed_bytes = FRAME_BYTES + self.checkpoint_bytes() + records_bytes;
         self.begin_segment(needed_bytes)
@@ -307,11 +331,7 @@ impl Wal {
     /// Syncs the current segment's file.
     fn sync_current(&mut self) -> Result<(), LogError> {
         let Some(segment) = self.segments.get(self.next.segment) else { return Ok(()) };
-        let started = self.config.on_sync.as_ref().map(|observer| (observer, Instant::now()));
-        segment.file.sync_data().map_err(|e| error::io(&segment.path, "sync", e))?;
-        if let Some((observer, started)) = started {
-            observer.observe(started.elapsed());
-        }
+        self.ledger.sync(&*segment.file, &segment.path, self.config.on_sync.as_ref())?;
         self.stats.syncs += 1;
         Ok(())
     }
@@ -319,16 +339,24 @@ impl Wal {
     /// Makes all batches durable, writes the mark, and retires dead segments.
     fn sync_batches(&mut self) -> Result<(), LogError> {
         self.sync_current()?;
-        self.synced = self.next.batch - 1;
-        let Expected { segment, opening, chain, .. } = self.next;
-        self.marks.write(&Mark { batch: self.synced, opening, segment, end: self.end, chain })?;
-        while let Some(oldest) = self.segments.oldest().filter(|oldest| *oldest < segment) {
-            if self.index.usage().of(oldest).spans > 0 {
-                break;
-            }
+        self.ledger.confirm(&self.last_mark(), self.segments.dir())?;
+        while self.is_oldest_dead() {
+            self.ledger.close_handles();
             self.segments.retire_oldest()?;
         }
         Ok(())
+    }
+
+    /// The mark of the last batch that was written.
+    fn last_mark(&self) -> Mark {
+        let Expected { segment, batch, opening, chain, .. } = self.next;
+        Mark { batch: batch - 1, opening, segment, end: self.end, chain }
+    }
+
+    /// Whether the oldest segment can be retired once all batches are durable.
+    fn is_oldest_dead(&self) -> bool {
+        let closed = self.segments.oldest().filter(|oldest| *oldest < self.next.segment);
+        closed.is_some_and(|oldest| self.index.usage().of(oldest).spans == 0)
     }
 }
 
@@ -338,29 +366,16 @@ impl LogStore for Wal {
         if records.is_empty() {
             return Ok(());
         }
-        let wanted_bytes = records_bytes(records);
-        if wanted_bytes > BATCH_BYTES_MAX {
-            let what = format!("append {wanted_bytes} bytes, more than {BATCH_BYTES_MAX}");
-            return Err(error::io(self.segments.dir(), &what, io::ErrorKind::InvalidInput.into()));
-        }
-        let mut rewrites = self.plan_rewrites()?;
-        match self.make_room(wanted_bytes + rewrites_bytes(&rewrites)) {
-            // Skip copying on a full disk; the records alone may still fit.
-            Err(LogError::Full { .. }) if !rewrites.is_empty() => {
-                rewrites.clear();
-                self.make_room(wanted_bytes)?;
-            }
-            other => other?,
-        }
+        let rewrites = self.prepare(records, 0)?;
         self.failed = true;
-        self.write_batch(&rewrites, records)?;
+        self.write_batch(&rewrites, records, 0)?;
         self.failed = false;
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
-        if self.synced + 1 < self.next.batch {
+        if self.ledger.synced() + 1 < self.next.batch {
             self.failed = true;
             self.sync_batches()?;
             self.failed = false;

@@ -194,6 +194,17 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// successful sync.
     fn sync_data(&self) -> io::Result<()>;
 
+    /// Whether several handles of this file may sync at once. That needs a system that reports a
+    /// failure to every handle that was open at the time: otherwise one sync may take the error of
+    /// another's data, and that other succeeds.
+    fn may_overlap_syncs(&self) -> bool {
+        false
+    }
+
+    /// Announces that this handle's next sync need not cover later writes. A simulated disk then
+    /// leaves those unsynced, as if the sync had begun here.
+    fn note_sync_start(&self) {}
+
     /// Fills `buffer` from `offset` on.
     ///
     /// # Errors

@@ -52,6 +52,10 @@ struct Node {
     durable: Vec<u8>,
     /// The unsynced changes from `durable` to `seen`, except those that a failed sync lost.
     pending: Vec<Pending>,
+    /// The number of changes that have left `pending` through a sync.
+    settled: usize,
+    /// The number of failed syncs.
+    failures: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -162,6 +166,7 @@ impl MemoryVfs {
                     seen: node.seen.clone(),
                     durable: node.durable.clone(),
                     pending: node.pending.clone(),
+                    ..Node::default()
                 };
                 to.nodes.insert(*id, node);
             }
@@ -211,7 +216,9 @@ impl MemoryVfs {
     }
 
     fn file(&self, disk: &Disk, node: u64) -> Box<dyn VfsFile> {
-        Box::new(MemoryFile { vfs: self.clone(), node, boot: disk.boot })
+        let failures = disk.nodes.get(&node).map_or(0, |node| node.failures);
+        let syncs = Mutex::new(HandleSyncs { covers: None, failures });
+        Box::new(MemoryFile { vfs: self.clone(), node, boot: disk.boot, syncs })
     }
 }
 
@@ -400,9 +407,23 @@ struct MemoryFile {
     vfs: MemoryVfs,
     node: u64,
     boot: u64,
+    syncs: Mutex<HandleSyncs>,
+}
+
+/// The state of one handle's syncs.
+#[derive(Debug)]
+struct HandleSyncs {
+    /// The number of the file's changes at the announced start of the next sync.
+    covers: Option<usize>,
+    /// The file's failed syncs that this handle has reported, or that precede it.
+    failures: u64,
 }
 
 impl MemoryFile {
+    fn syncs(&self) -> MutexGuard<'_, HandleSyncs> {
+        self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn disk(&self) -> io::Result<MutexGuard<'_, Disk>> {
         let disk = self.vfs.disk();
         if disk.boot == self.boot {
@@ -481,14 +502,28 @@ impl VfsFile for MemoryFile {
         disk.enter(Call::Sync)?.check()?;
         let fails = disk.faults.fail_sync == Some(number);
         let node = disk.node(self.node)?;
-        let pending = std::mem::take(&mut node.pending);
-        if fails {
+        let mut syncs = self.syncs();
+        let covers = syncs.covers.take().filter(|_| !fails).unwrap_or(usize::MAX);
+        let count = covers.saturating_sub(node.settled).min(node.pending.len());
+        node.settled += count;
+        node.failures += u64::from(fails);
+        for change in node.pending.drain(..count).filter(|_| !fails) {
+            crash::apply_pending(&mut node.durable, &change);
+        }
+        if std::mem::replace(&mut syncs.failures, node.failures) < node.failures {
             return Err(io::Error::other("the sync was told to fail"));
         }
-        for change in &pending {
-            crash::apply_pending(&mut node.durable, change);
-        }
         Ok(())
+    }
+
+    fn may_overlap_syncs(&self) -> bool {
+        true
+    }
+
+    fn note_sync_start(&self) {
+        let disk = self.vfs.disk();
+        let node = disk.nodes.get(&self.node);
+        self.syncs().covers = node.map(|node| node.settled + node.pending.len());
     }
 }
 
@@ -570,6 +605,25 @@ mod tests {
         file.sync_data().unwrap();
         assert_eq!(vfs.content(&path()).unwrap()[..10], [3; 10]);
         assert_eq!(vfs.crashed_copy(CrashStyle::KeepAll, 0).content(&path()).unwrap()[0], 1);
+    }
+
+    #[test]
+    fn overlapped_syncs_cover_what_preceded_their_start_and_all_report_a_failure() {
+        let vfs = MemoryVfs::new();
+        let file = synced_file(&vfs);
+        let kept = || vfs.crashed_copy(CrashStyle::LoseAll, 0).content(&path()).unwrap();
+        let handles = [0, 1, 2].map(|offset| {
+            let handle = vfs.open(&path(), Open::Existing).unwrap();
+            file.write_all_at(&[5], offset).unwrap();
+            handle.note_sync_start();
+            handle
+        });
+        handles[1].sync_data().unwrap();
+        handles[0].sync_data().unwrap();
+        assert_eq!(kept()[..3], [5, 5, 1]);
+        vfs.set_faults(Faults { fail_sync: Some(0), ..Faults::default() });
+        assert!(file.sync_data().is_err() && handles[2].sync_data().is_err());
+        assert_eq!(kept()[..3], [5, 5, 1]);
     }
 
     #[test]

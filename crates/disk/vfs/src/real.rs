@@ -211,6 +211,21 @@ impl VfsFile for RealFile {
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
+
+    #[cfg(target_os = "linux")]
+    fn may_overlap_syncs(&self) -> bool {
+        fs::read_to_string("/proc/sys/kernel/osrelease").is_ok_and(|it| tells_every_handle(&it))
+    }
+}
+
+/// Whether this release of Linux reports a failed write-back to every open descriptor.
+#[cfg(target_os = "linux")]
+fn tells_every_handle(release: &str) -> bool {
+    /// Release 4.13 began to, and 4.17 also tells a descriptor that is opened after the failure.
+    const FIRST_RELEASE: [u32; 2] = [4, 17];
+
+    let numbers = release.split(|it: char| !it.is_ascii_digit()).map_while(|it| it.parse().ok());
+    numbers.take(2).collect::<Vec<u32>>().as_slice() >= FIRST_RELEASE.as_slice()
 }
 
 /// Implements [`VfsFile::prewrite`] by ordinary writes. It stops at the first that fails.
@@ -439,5 +454,13 @@ mod tests {
         let _inherited = held.0.try_clone().unwrap();
         drop(held);
         RealVfs.lock(&path).unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn syncs_overlap_only_on_a_kernel_that_tells_every_handle() {
+        let releases = ["3.10.0-1160.el7", "4.9.0", "", "linux", "4.17.0", "5.4-rc1", "10.0\n"];
+        let expected = [false, false, false, false, true, true, true];
+        assert_eq!(releases.map(tells_every_handle), expected);
     }
 }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorate_host::{HostLog, OpenLog};
 use quorate_node::{Entry, LogError, LogRecord, LogStore};
 use quorate_raft::{EntryRange, GroupId, Index};
+use quorate_storage::wal::PendingSync;
 
 use crate::reserve::Reserve;
 
@@ -50,13 +51,23 @@ impl LogReader {
 #[derive(Debug)]
 struct Shared(Arc<Log>, Arc<Reserve>);
 
-impl LogStore for Shared {
-    fn append(&mut self, records: &[LogRecord<'_>]) -> Result<(), LogError> {
+impl Shared {
+    /// Runs `append`, and tells the reserve what it has written.
+    fn write<T>(
+        &self,
+        append: impl FnOnce(&mut dyn HostLog) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         let mut log = self.0.lock();
         let before = log.written_bytes();
-        log.append(records)?;
+        let appended = append(&mut **log)?;
         self.1.note_log(log.written_bytes() - before, log.unused_bytes());
-        Ok(())
+        Ok(appended)
+    }
+}
+
+impl LogStore for Shared {
+    fn append(&mut self, records: &[LogRecord<'_>]) -> Result<(), LogError> {
+        self.write(|log| log.append(records))
     }
 
     fn sync(&mut self) -> Result<(), LogError> {
@@ -79,5 +90,16 @@ impl LogStore for Shared {
 impl HostLog for Shared {
     fn written_bytes(&self) -> u64 {
         self.0.lock().written_bytes()
+    }
+
+    fn may_overlap_syncs(&self) -> bool {
+        self.0.lock().may_overlap_syncs()
+    }
+
+    fn append_overlapped(
+        &mut self,
+        records: &[LogRecord<'_>],
+    ) -> Result<Option<PendingSync>, LogError> {
+        self.write(|log| log.append_overlapped(records))
     }
 }

@@ -66,7 +66,7 @@ pub use host::{
     GuardSettings, GuardedProgram, Host, HostConfig, HostTuning, InlineWork, Inspection,
     Leadership, OldCopy, OldCopyGuard, Parts, RaftStatus, RaftWaker, Replica,
 };
-pub use log::{EXTERNAL_LOG_MARKER, HostLog, LogLoop, OpenLog};
+pub use log::{EXTERNAL_LOG_MARKER, HostLog, LogLoop, LogSync, OpenLog};
 pub use peers::{AlreadyBootstrapped, KnownMembers, ServiceMessage};
 pub use raft::RaftLoop;
 pub use requests::{Milestone, Open, Pending, Stopwatch, Unanswered, Waiter};

@@ -339,9 +339,13 @@ impl SteppedProcess {
 
     /// A process that leads its first group as the only voter.
     pub(crate) fn leading() -> Self {
-        let vfs = MemoryVfs::new();
-        Self::start(&vfs).turn();
-        let mut process = Self::start_with(&vfs, true);
+        Self::leading_on(&MemoryVfs::new())
+    }
+
+    /// As `leading`, on `vfs`.
+    pub(crate) fn leading_on(vfs: &MemoryVfs) -> Self {
+        Self::start(vfs).turn();
+        let mut process = Self::start_with(vfs, true);
         process.env.pass(Duration::from_mins(1));
         process.turn();
         assert!(process.groups[0].replica.status.leads().is_some());

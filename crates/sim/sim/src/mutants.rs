@@ -170,6 +170,7 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(321, "a member runs on from an old copy of its volume", "Quorate, 0.5.0"),
     of(322, "a bad block of the state ends the member", "Quorate, 0.5.0"),
     of(323, "a connection is dead without a pong, however much data it moves", "Quorate, 0.5.0"),
+    of(330, "a batch counts as durable when the next one's sync begins", "Raft paper, figure 2"),
 ];
 
 /// The detection of a mutant.

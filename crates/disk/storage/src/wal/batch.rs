@@ -2,8 +2,9 @@
 
 use std::io;
 
-use quorate_node::{LogError, LogRecord};
-use quorate_raft::{GroupId, Index};
+use bytes::Bytes;
+use quorate_node::{Entry, LogError, LogRecord};
+use quorate_raft::{EntryKind, EntryMeta, GroupId, Index, Term};
 
 use super::{
     Wal, error,
@@ -16,6 +17,10 @@ use super::{
 
 /// The size of a batch's header and footer.
 pub(super) const FRAME_BYTES: u64 = (BATCH_HEADER_BYTES + FOOTER_BYTES) as u64;
+/// The size of the two records of padding, without the content of its entry.
+const PADDING_FRAME_BYTES: u64 = 76;
+/// The least padding: its frame, aligned.
+pub(super) const PADDING_BYTES_MIN: u64 = 80;
 
 impl Wal {
     /// Length of the records that hold the state of every group.
@@ -23,13 +28,15 @@ impl Wal {
         self.index.groups().map(|(_, state)| record_bytes(&rewrite::checkpoint(state))).sum()
     }
 
-    /// Encodes and writes one batch, for which there is room.
+    /// Encodes and writes one batch, for which there is room. `padding_bytes` is 0, or a multiple
+    /// of 8 from [`PADDING_BYTES_MIN`] to a page more.
     pub(super) fn write_batch(
         &mut self,
         rewrites: &[Rewrite],
         records: &[LogRecord<'_>],
+        padding_bytes: u64,
     ) -> Result<(), LogError> {
-        let header = self.batch_header(rewrites, records)?;
+        let header = self.batch_header(self.content_bytes(rewrites, records) + padding_bytes)?;
         let BatchHeader { salt, segment, batch, opening, .. } = header;
         self.writer.start(&header);
         self.encode_checkpoint();
@@ -38,6 +45,9 @@ impl Wal {
         rewrites.iter().try_for_each(|rewrite| encoder.put(rewrite.group, &rewrite.plain()))?;
         for record in records {
             each_part(record, |group, plain| encoder.put(group, plain))?;
+        }
+        if padding_bytes > 0 {
+            self.encode_padding(padding_bytes);
         }
         let chain = self.writer.finish();
         let written_bytes = self.writer.len() as u64;
@@ -54,21 +64,38 @@ impl Wal {
         Ok(())
     }
 
-    fn batch_header(
-        &self,
-        rewrites: &[Rewrite],
-        records: &[LogRecord<'_>],
-    ) -> Result<BatchHeader, LogError> {
+    /// The length of the next batch's records.
+    pub(super) fn content_bytes(&self, rewrites: &[Rewrite], records: &[LogRecord<'_>]) -> u64 {
         let checkpoint = if self.checkpoint_due { self.checkpoint_bytes() } else { 0 };
-        let sum = checkpoint + rewrites_bytes(rewrites) + records_bytes(records);
+        checkpoint + rewrites_bytes(rewrites) + records_bytes(records)
+    }
+
+    fn batch_header(&self, sum: u64) -> Result<BatchHeader, LogError> {
         let too_long = |_| {
             let source = io::ErrorKind::InvalidInput.into();
             error::io(self.segments.dir(), &format!("write {sum} bytes at once"), source)
         };
         let records_bytes = u32::try_from(sum).map_err(too_long)?;
         let Expected { salt, segment, batch, opening, chain } = self.next;
-        let synced = self.synced;
+        let synced = self.ledger.synced();
         Ok(BatchHeader { salt, segment, batch, synced, opening, records_bytes, chain })
+    }
+
+    /// Encodes records that change nothing: an unknown group gets one entry, and is removed.
+    fn encode_padding(&mut self, padding_bytes: u64) {
+        static ZEROES: [u8; 8192] = [0; 8192];
+
+        let mut group = GroupId(u64::MAX);
+        while self.index.group(group).is_some() {
+            group.0 -= 1;
+        }
+        let bytes = u16::try_from(padding_bytes - PADDING_FRAME_BYTES).unwrap_or(u16::MAX);
+        let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: bytes.into() };
+        let entries =
+            [Entry { meta, payload: Bytes::from_static(&ZEROES).slice(..usize::from(bytes)) }];
+        let save = Plain::Save { hard_state: None, first: Index(1), entries: &entries };
+        encode(&mut self.writer, group, &save);
+        encode(&mut self.writer, group, &Plain::Removed);
     }
 
     fn encode_checkpoint(&mut self) {

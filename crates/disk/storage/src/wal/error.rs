@@ -15,6 +15,11 @@ pub(super) fn io(path: &Path, what: &str, source: io::Error) -> LogError {
     LogError::Io { location: path.display().to_string(), what: what.to_owned(), source }
 }
 
+/// The log at `path` refuses a call after a failure.
+pub(super) fn failed_before(path: &Path) -> LogError {
+    io(path, "use the log", io::Error::other("an earlier write or sync failed, which is final"))
+}
+
 /// The bytes at `offset` of the file at `path` fail a check.
 pub(super) fn corrupt(path: &Path, offset: u64, what: impl Into<String>) -> LogError {
     LogError::Corrupt { location: path.display().to_string(), offset, what: what.into() }

@@ -5,7 +5,7 @@
 //! not durable, and every reported batch has one as long as the machine stays up. Marks are not
 //! synced, except the one written at an opening, so a power cut may lose the newest. The next
 //! batch's header (`synced`) and the next segment's header then confirm the earlier batches, and
-//! only the very last batch has no witness.
+//! only the very last batch has no witness, or the last ones whose syncs overlapped.
 
 use std::path::{Path, PathBuf};
 

@@ -11,7 +11,7 @@
 //! therefore contain the salt of the segment's current use, which no client knows.
 //!
 //! One case goes undetected: a power cut that loses the newest marks *together with* corruption of
-//! the very last batch.
+//! the very last batch, or of the last ones whose syncs overlapped.
 
 use std::{collections::VecDeque, path::Path};
 

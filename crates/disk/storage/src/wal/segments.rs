@@ -41,11 +41,18 @@ pub(super) struct Segment {
     pub size_bytes: u64,
     /// The end offset of its batches.
     pub end: u64,
-    /// From here or from `end` on, whichever is later, the file is known to be unwritten.
+    /// From here or from `end` on, whichever is later, the file is known to be unwritten, or is
+    /// prewritten as if it were.
     unwritten_from: u64,
+    /// Whether the system caches the rest of the file in single pages.
+    has_single_pages: bool,
 }
 
 impl Segment {
+    fn new(file: Box<dyn VfsFile>, path: PathBuf, size_bytes: u64, unwritten_from: u64) -> Self {
+        Self { file, path, size_bytes, end: DATA_START, unwritten_from, has_single_pages: false }
+    }
+
     /// The part of the segment's `image` in which a batch header may begin.
     pub(super) fn written<'a>(&self, image: &'a [u8]) -> &'a [u8] {
         // A file system may keep written zeroes as a hole, and a header may end with some.
@@ -59,6 +66,16 @@ impl Segment {
         self.file.drop_cache(self.end / FOLIO_BYTES_MAX * FOLIO_BYTES_MAX);
     }
 
+    /// Keeps the system from caching the rest of the file in units of several pages, which it
+    /// writes back as one: overlapped syncs of their batches would wait for each other.
+    pub(super) fn use_single_pages(&mut self) {
+        if !std::mem::replace(&mut self.has_single_pages, true) {
+            self.file.drop_cache(self.end);
+            // Otherwise a later write of part of a page would first have to read it.
+            self.unwritten_from = self.end;
+        }
+    }
+
     /// Records a batch that ends at `end`, and prewrites the space for the next ones. A sync that
     /// reaches an unwritten block must also commit the file system's journal.
     pub(super) fn extend_to(&mut self, end: u64) {
@@ -68,7 +85,12 @@ impl Segment {
             let from = end.next_multiple_of(DATA_START);
             let upto = (end + PREWRITE_BYTES) / PREWRITE_BYTES * PREWRITE_BYTES;
             self.unwritten_from = upto.min(self.size_bytes);
-            self.file.prewrite(from, self.unwritten_from.saturating_sub(from));
+            if self.has_single_pages {
+                let pages = from / DATA_START..self.unwritten_from / DATA_START;
+                pages.for_each(|page| self.file.prewrite(page * DATA_START, DATA_START));
+            } else {
+                self.file.prewrite(from, self.unwritten_from.saturating_sub(from));
+            }
         }
     }
 }
@@ -157,9 +179,14 @@ impl Segments {
         let (written, _) =
             image.split_at_mut(usize::try_from(unwritten_from).unwrap_or(usize::MAX));
         file.read_exact_at(written, 0).map_err(|e| failed("read", e))?;
-        self.live
-            .insert(number, Segment { file, path, size_bytes, end: DATA_START, unwritten_from });
+        self.live.insert(number, Segment::new(file, path, size_bytes, unwritten_from));
         Ok(())
+    }
+
+    /// Another handle of segment `number`; `None` if the system gives none, as for lack of
+    /// descriptors.
+    pub(super) fn reopen(&self, number: u64) -> Option<Box<dyn VfsFile>> {
+        self.vfs.open(&self.path(number), Open::Existing).ok()
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&Segment> {
@@ -215,7 +242,7 @@ impl Segments {
         let bytes = SegmentHeader { size_bytes, salt, ..header }.encode();
         file.write_all_at(&bytes, 0).map_err(|e| error::io(&path, "write the header", e))?;
         file.sync_data().map_err(|e| error::io(&path, "sync the header", e))?;
-        let segment = Segment { file, path, size_bytes, end: DATA_START, unwritten_from };
+        let segment = Segment::new(file, path, size_bytes, unwritten_from);
         self.live.insert(header.number, segment);
         Ok(salt)
     }
@@ -300,12 +327,24 @@ mod tests {
         let (noted, ranges) = std::sync::mpsc::channel();
         let file = Box::new(Noting(MemoryVfs::new().open(&path, Open::Create).unwrap(), noted));
         let size_bytes = 900 << 10;
-        let unwritten_from = PREWRITE_BYTES;
-        let mut segment = Segment { file, path, size_bytes, end: DATA_START, unwritten_from };
+        let mut segment = Segment::new(file, path, size_bytes, PREWRITE_BYTES);
         for kibibytes in [5, 250, 257, 300, 600, 601, 760, 769, 850, 900] {
             segment.extend_to(kibibytes << 10);
         }
         assert_eq!(ranges.try_iter().collect::<Vec<_>>(), [(260, 512), (604, 768), (772, 900)]);
+    }
+
+    #[test]
+    fn recycled_file_is_prewritten_in_single_pages_for_overlapped_syncs() {
+        let path = PathBuf::from("segment");
+        let (noted, ranges) = std::sync::mpsc::channel();
+        let file = Box::new(Noting(MemoryVfs::new().open(&path, Open::Create).unwrap(), noted));
+        let mut segment = Segment::new(file, path, 20 << 10, 20 << 10);
+        for kibibytes in [8, 12] {
+            segment.use_single_pages();
+            segment.extend_to(kibibytes << 10);
+        }
+        assert_eq!(ranges.try_iter().collect::<Vec<_>>(), [(8, 12), (12, 16), (16, 20)]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod fixture;
 mod forged;
 mod misplaced;
 mod model;
+mod overlap;
 mod power_cuts;
 mod reopening;
 mod room;

@@ -41,4 +41,6 @@ pub enum Bug {
     LastMembershipForgotten,
     /// A snapshot is patched into a state that has changed since the snapshot's base was taken.
     MovedBasePatched,
+    /// A batch counts as durable when the overlapping sync of a later one begins.
+    DurableAtNextSync,
 }

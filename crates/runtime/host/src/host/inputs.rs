@@ -6,7 +6,10 @@ use quorate_node::{Apply, GroupConfig, MembershipChange, NodeEvent, PeerMessage,
 use quorate_raft::{EntryId, GroupId, Index, NodeId, SnapshotMeta};
 
 use super::{Inspection, Replica};
-use crate::{log::CompletedJob, requests::Waiter};
+use crate::{
+    log::{CompletedJob, EndedSync},
+    requests::Waiter,
+};
 
 /// An input of the Raft loop.
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub(crate) enum RaftInput {
     Send(NodeId, PeerMessage),
     /// The log loop completed or failed a job.
     LogDone(Box<CompletedJob>),
+    /// A sync has ended that ran apart from its job.
+    LogSynced(Box<EndedSync>),
     /// The group's state machine has installed the snapshot.
     Installed(GroupId),
     /// Writes the flight recordings to files.

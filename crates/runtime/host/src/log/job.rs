@@ -2,15 +2,19 @@
 
 use std::{
     fmt,
-    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    sync::atomic::{
+        AtomicU64,
+        Ordering::{Relaxed, SeqCst},
+    },
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use quorate_node::{Entry, LogError, LogRecord, NodeIo};
-use quorate_raft::{EntryRange, GroupId, Index};
+use quorate_raft::{EntryRange, GroupId, Index, Mono};
+use quorate_storage::wal::PendingSync;
 
-use super::HostLog;
+use super::{HostLog, overlap::WriteStart};
 use crate::env::Observed;
 
 /// The value of `LogQueue::since` while no job runs.
@@ -20,6 +24,11 @@ const IDLE: u64 = u64::MAX;
 pub(crate) struct LogJob {
     pub(crate) log: Box<dyn HostLog>,
     pub(crate) work: Work,
+    /// The start of the round that made it.
+    pub(crate) queued_at: Mono,
+    pub(crate) start: WriteStart,
+    /// It is a write that returns the log before its sync.
+    pub(crate) overlaps: bool,
     /// The term of the log's last entry and the commit index, for the injected bug that forgets
     /// votes.
     #[cfg(feature = "mutants")]
@@ -47,7 +56,7 @@ impl Work {
     }
 
     /// The size of the batch, if it has entries.
-    pub(super) fn batch(&self) -> Option<Observed> {
+    pub(crate) fn batch(&self) -> Option<Observed> {
         let Self::Write(io) = self else { return None };
         let mut entries = 0;
         let mut bytes = 0;
@@ -78,16 +87,24 @@ pub(crate) struct Fetched {
 }
 
 impl LogJob {
-    /// `appended` is called between a write and its sync.
-    pub(crate) fn perform(&mut self, appended: impl FnOnce()) -> Result<Vec<Fetched>, LogError> {
+    /// `appended` is called between a write and its sync. A sync that overlaps is left in `pending`.
+    pub(crate) fn perform(
+        &mut self,
+        pending: &mut Option<PendingSync>,
+        appended: impl FnOnce(),
+    ) -> Result<Vec<Fetched>, LogError> {
         match &self.work {
-            Work::Write(_) => self.write(appended).map(|()| Vec::new()),
+            Work::Write(_) => self.write(pending, appended).map(|()| Vec::new()),
             Work::Read(wanted) => wanted.iter().map(|one| one.read(&mut *self.log)).collect(),
         }
     }
 
     /// One write and one sync for the whole batch.
-    fn write(&mut self, appended: impl FnOnce()) -> Result<(), LogError> {
+    fn write(
+        &mut self,
+        pending: &mut Option<PendingSync>,
+        appended: impl FnOnce(),
+    ) -> Result<(), LogError> {
         let Work::Write(io) = &self.work else { return Ok(()) };
         let records: Vec<LogRecord<'_>> = io.iter().map(NodeIo::record).collect();
         #[cfg(feature = "mutants")]
@@ -98,9 +115,13 @@ impl LogJob {
             }
             records
         };
-        self.log.append(&records)?;
+        if self.overlaps {
+            *pending = self.log.append_overlapped(&records)?;
+        } else {
+            self.log.append(&records)?;
+        }
         appended();
-        self.log.sync()
+        if pending.is_some() { Ok(()) } else { self.log.sync() }
     }
 }
 
@@ -161,6 +182,36 @@ impl fmt::Debug for LogJob {
 pub(crate) struct CompletedJob {
     pub(crate) job: LogJob,
     pub(crate) outcome: Result<Vec<Fetched>, LogError>,
+    /// The number of the written batch, if its sync is still to come.
+    pub(crate) unsynced: Option<u64>,
+    pub(crate) took_ns: u64,
+}
+
+impl CompletedJob {
+    /// Whether it has synced the log, and with that all earlier batches.
+    pub(crate) fn has_synced(&self) -> bool {
+        matches!(self.job.work, Work::Write(_)) && self.outcome.is_ok() && self.unsynced.is_none()
+    }
+}
+
+/// The sync of a batch whose job has returned the log. [`LogLoop::finish`](super::LogLoop::finish)
+/// runs it.
+#[derive(Debug)]
+#[must_use]
+pub struct LogSync {
+    pub(super) pending: PendingSync,
+    pub(super) start: WriteStart,
+    /// When its job began.
+    pub(super) begun: Mono,
+}
+
+/// The outcome of a [`LogSync`].
+#[derive(Debug)]
+pub(crate) struct EndedSync {
+    /// The number of the last durable batch, or the error.
+    pub(crate) durable: Result<u64, LogError>,
+    pub(crate) start: WriteStart,
+    pub(crate) took_ns: u64,
 }
 
 /// The slot for one job between the Raft loop and the log loop.
@@ -169,11 +220,13 @@ pub(crate) struct LogQueue {
     waiting: Mutex<Option<LogJob>>,
     /// When the running job began, in nanoseconds of the process's clock.
     since: AtomicU64,
+    /// When the oldest batch began whose job has ended before its sync.
+    unsynced_since: AtomicU64,
 }
 
 impl Default for LogQueue {
     fn default() -> Self {
-        Self { waiting: Mutex::new(None), since: AtomicU64::new(IDLE) }
+        Self { waiting: Mutex::new(None), since: IDLE.into(), unsynced_since: IDLE.into() }
     }
 }
 
@@ -188,9 +241,25 @@ impl LogQueue {
         self.waiting.lock().is_some()
     }
 
-    /// Takes the queued job. `now` is asked only if there is one.
-    pub(crate) fn take(&self, now: impl FnOnce() -> u64) -> Option<LogJob> {
-        let job = self.waiting.lock().take()?;
+    /// Whether a job is queued that `wanted` selects.
+    pub(crate) fn has(&self, wanted: impl FnOnce(&LogJob) -> bool) -> bool {
+        self.waiting.lock().as_ref().is_some_and(wanted)
+    }
+
+    /// Makes the queued job keep the log until its sync has ended.
+    pub(crate) fn forbid_overlap(&self) {
+        if let Some(job) = &mut *self.waiting.lock() {
+            job.overlaps = false;
+        }
+    }
+
+    /// Takes the queued job, if `wanted` selects it. `now` is asked only then.
+    pub(crate) fn take(
+        &self,
+        wanted: impl FnOnce(&LogJob) -> bool,
+        now: impl FnOnce() -> u64,
+    ) -> Option<LogJob> {
+        let job = self.waiting.lock().take_if(|job| wanted(job))?;
         self.since.store(now(), SeqCst);
         Some(job)
     }
@@ -199,9 +268,13 @@ impl LogQueue {
         self.since.store(IDLE, SeqCst);
     }
 
-    /// How long the running job has taken; `None` if there is none.
+    pub(crate) fn set_unsynced_since(&self, since: Option<Mono>) {
+        self.unsynced_since.store(since.map_or(IDLE, |since| since.0), Relaxed);
+    }
+
+    /// How long the oldest running job or sync has taken; `None` if there is none.
     pub(crate) fn busy_for(&self, now: u64) -> Option<Duration> {
-        let since = self.since.load(SeqCst);
+        let since = self.since.load(SeqCst).min(self.unsynced_since.load(Relaxed));
         (since != IDLE).then(|| Duration::from_nanos(now.saturating_sub(since)))
     }
 }

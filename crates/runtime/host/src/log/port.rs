@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use quorate_node::{GroupLog, LogStore};
+use quorate_node::{GroupLog, LogError, LogRecord, LogStore};
 use quorate_raft::{EntryMeta, GroupId};
-use quorate_storage::Wal;
+use quorate_storage::{Wal, wal::PendingSync};
 
 /// The start of the name of a file in `wal/` that stands for a log outside the data directory.
 pub const EXTERNAL_LOG_MARKER: &str = "external-";
@@ -21,6 +21,23 @@ pub trait HostLog: LogStore + fmt::Debug {
     fn unused_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Whether [`HostLog::append_overlapped`] may be used.
+    fn may_overlap_syncs(&self) -> bool {
+        false
+    }
+
+    /// Appends `records`, and returns a sync that can run beside later appends. With `None`, the
+    /// caller syncs the log itself.
+    ///
+    /// # Errors
+    /// As [`LogStore::append`].
+    fn append_overlapped(
+        &mut self,
+        records: &[LogRecord<'_>],
+    ) -> Result<Option<PendingSync>, LogError> {
+        self.append(records).map(|()| None)
+    }
 }
 
 impl HostLog for Wal {
@@ -30,5 +47,16 @@ impl HostLog for Wal {
 
     fn unused_bytes(&self) -> Option<u64> {
         Some(self.unused_bytes())
+    }
+
+    fn may_overlap_syncs(&self) -> bool {
+        self.may_overlap_syncs()
+    }
+
+    fn append_overlapped(
+        &mut self,
+        records: &[LogRecord<'_>],
+    ) -> Result<Option<PendingSync>, LogError> {
+        self.append_overlapped(records)
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! Invariants:
 //! - The log is either here or in the one running job.
+//! - Batches are reported durable in the order of their writes, also when their syncs overlap.
 //! - A group's records reach the log in the order in which they were staged. The record of an
 //!   install, and the group's later records, wait until its state machine has installed the
 //!   snapshot. Other groups do not wait for that.
@@ -16,11 +17,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use anyhow::Context;
 use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
-use quorate_raft::{EntryRange, GroupId, IoToken};
+use quorate_raft::{EntryRange, GroupId, IoToken, Mono};
 
 use super::{
     HostLog,
-    job::{CompletedJob, Fetched, LogJob, ReadRange, Work},
+    job::{CompletedJob, EndedSync, Fetched, LogJob, ReadRange, Work},
+    overlap::{Overlap, SMALL_BATCH_BYTES_MAX, SYNCS_MAX, WriteStart},
 };
 
 /// The most payload in one batch, in bytes; a larger record goes alone. The backlog behind a
@@ -30,6 +32,11 @@ const WRITE_BYTES_MAX: u64 = 16 << 20;
 /// The most ranges in one read job. For each group, the node asks for one range for the state
 /// machine and one for each peer.
 const WANTED_MAX: usize = 64;
+/// With this many running syncs, the next batch keeps its spacing from the last. Otherwise the syncs
+/// of many groups would begin in a burst, and the records behind it would wait for a whole one.
+const SPACED_FROM_SYNCS: usize = 5;
+
+const UNWRITABLE: &str = "the log can't be written";
 
 /// The log as the Raft loop sees it.
 #[derive(Debug)]
@@ -56,10 +63,26 @@ pub(crate) struct LogWriter {
     counts: BTreeMap<GroupId, (u64, u64)>,
     /// Staged records wait, so that the next write is larger. Reads go on.
     pub(crate) holds_writes: bool,
+    /// The batches whose jobs have returned the log and which are not durable, oldest first.
+    unsynced: VecDeque<UnsyncedBatch>,
+    /// When the last job was made.
+    lent_at: Mono,
+    /// A write has returned the log in this round, with its sync done.
+    has_just_synced: bool,
+    /// `None` unless both the driver and the log can overlap syncs.
+    overlap: Option<Overlap>,
     /// [`WRITE_BYTES_MAX`], except in tests.
     write_bytes_max: u64,
     /// An injected bug: reads go to the disk on the caller's thread.
     reads_at_once: bool,
+}
+
+/// A batch whose sync overlaps others.
+#[derive(Debug)]
+struct UnsyncedBatch {
+    number: u64,
+    queued_at: Mono,
+    work: Work,
 }
 
 /// The kind of a job. Writes and reads take turns.
@@ -83,9 +106,53 @@ impl LogWriter {
             staged_before: 0,
             counts: BTreeMap::new(),
             holds_writes: false,
+            unsynced: VecDeque::new(),
+            lent_at: Mono(0),
+            has_just_synced: false,
+            overlap: None,
             write_bytes_max: WRITE_BYTES_MAX,
             reads_at_once,
         }
+    }
+
+    /// Lets syncs overlap if the log can do that. Call it before the first job.
+    pub(crate) fn allow_overlap(&mut self) {
+        self.overlap =
+            self.log.as_ref().filter(|log| log.may_overlap_syncs()).map(|_| Overlap::default());
+    }
+
+    /// Turns the overlap on if records, or proposals that `are_held`, have met a slow sync. Call it
+    /// at the end of each round, before [`LogWriter::next_job`].
+    #[inline]
+    pub(crate) fn note_contention(&mut self, are_held: impl FnOnce() -> bool) {
+        let has_just_synced = std::mem::take(&mut self.has_just_synced);
+        if let Some(overlap) = self.overlap.as_mut().filter(|overlap| overlap.would_help())
+            && (has_just_synced || !self.unsynced.is_empty())
+            && (!self.staged.is_empty() || are_held())
+        {
+            overlap.note_contention();
+        }
+    }
+
+    /// The time between two batches under load, while syncs overlap.
+    pub(crate) fn spacing_ns(&self) -> Option<u64> {
+        self.overlap.as_ref()?.spacing_ns()
+    }
+
+    /// The time before which the running syncs admit no further write.
+    pub(crate) fn spaced_until(&self) -> Mono {
+        let last = self.unsynced.back().filter(|_| self.unsynced.len() >= SPACED_FROM_SYNCS);
+        last.map_or(Mono(0), |last| last.queued_at.after(self.spacing_ns().unwrap_or(0)))
+    }
+
+    /// When the oldest batch began whose job has ended before its sync.
+    pub(crate) fn unsynced_since(&self) -> Option<Mono> {
+        self.unsynced.front().map(|batch| batch.queued_at)
+    }
+
+    /// When the oldest job or sync began that has not ended.
+    pub(crate) fn busy_since(&self) -> Option<Mono> {
+        self.unsynced_since().or(self.log.is_none().then_some(self.lent_at))
     }
 
     /// Stages records for writing, in order.
@@ -127,7 +194,7 @@ impl LogWriter {
 
     /// Whether records are waiting for the disk and for nothing else.
     pub(crate) fn is_writing(&self) -> bool {
-        !self.staged.is_empty() || self.runs_write()
+        !self.staged.is_empty() || self.runs_write() || !self.unsynced.is_empty()
     }
 
     /// Whether records would be written now, were they not held.
@@ -152,13 +219,16 @@ impl LogWriter {
 
     /// The next job, with the log; `None` while one runs or there is no work. Call it at the end of
     /// each round.
-    pub(crate) fn next_job(&mut self) -> Option<LogJob> {
+    pub(crate) fn next_job(&mut self, now: Mono) -> Option<LogJob> {
         self.fetched.clear();
         let wanted = std::mem::take(&mut self.wanted);
         let log = self.log.take()?;
         let is_turn_over = self.last == LastJob::Write && self.staged_before == 0;
         let reads_first = is_turn_over && !wanted.is_empty();
-        let io = if reads_first || self.holds_writes { Vec::new() } else { self.next_batch() };
+        let overlaps = self.overlap.as_ref().is_some_and(Overlap::is_on);
+        let is_full = self.unsynced.len() >= if overlaps { SYNCS_MAX } else { 1 };
+        let waits = reads_first || self.holds_writes || is_full;
+        let (io, bytes) = if waits { (Vec::new(), 0) } else { self.next_batch() };
         let (last, work) = match (io.is_empty(), wanted.is_empty()) {
             (true, true) => {
                 self.log = Some(log);
@@ -171,17 +241,23 @@ impl LogWriter {
             (false, _) => (LastJob::Write, Work::Write(io)),
         };
         self.last = last;
+        self.lent_at = now;
+        let is_small = bytes <= SMALL_BATCH_BYTES_MAX;
         Some(LogJob {
             log,
             work,
+            queued_at: now,
+            start: WriteStart { is_alone: self.unsynced.is_empty(), is_small },
+            overlaps: overlaps && last == LastJob::Write,
             #[cfg(feature = "mutants")]
             forget: None,
         })
     }
 
     /// Takes as many staged records as fit into a batch. A batch may end after any record, since
-    /// data that must be atomic is one record.
-    fn next_batch(&mut self) -> Vec<NodeIo> {
+    /// data that must be atomic is one record. Also returns their payload in bytes, with that of the
+    /// first record that did not fit.
+    fn next_batch(&mut self) -> (Vec<NodeIo>, u64) {
         let mut bytes = 0;
         let fits = |(nth, io): &(usize, &NodeIo)| {
             bytes += io.bytes();
@@ -189,12 +265,12 @@ impl LogWriter {
         };
         let count = self.staged.iter().enumerate().take_while(fits).count();
         if count == 0 {
-            return Vec::new();
+            return (Vec::new(), 0);
         }
         self.staged_before = self.staged_before.saturating_sub(count);
         let mut batch = std::mem::take(&mut self.spare);
         batch.extend(self.staged.drain(..count));
-        batch
+        (batch, bytes)
     }
 
     /// Chooses the ranges to read: whole groups in round-robin order. A group that is left out asks
@@ -222,28 +298,58 @@ impl LogWriter {
         &mut self,
         written: CompletedJob,
     ) -> anyhow::Result<Vec<(GroupId, IoToken)>> {
-        let CompletedJob { job: LogJob { log, work, .. }, outcome } = written;
+        let CompletedJob { job, outcome, unsynced, took_ns } = written;
+        let LogJob { log, work, queued_at, start, .. } = job;
         self.log = Some(log);
-        match work {
-            Work::Write(mut io) => {
-                outcome.context("the log can't be written")?;
-                for written in &io {
-                    let group = written.record().group();
-                    self.counts.entry(group).or_default().1 += 1;
-                    if matches!(written, NodeIo::Removed { .. }) {
-                        self.counts.remove(&group);
-                    }
-                }
-                let tokens = NodeIo::newest_tokens(&io);
-                io.clear();
-                self.spare = io;
-                Ok(tokens)
-            }
-            Work::Read(_) => {
-                self.fetched = outcome.context("the log can't be read")?;
-                Ok(Vec::new())
+        if matches!(work, Work::Read(_)) {
+            self.fetched = outcome.context("the log can't be read")?;
+            return Ok(Vec::new());
+        }
+        outcome.context(UNWRITABLE)?;
+        if let Some(number) = unsynced {
+            self.unsynced.push_back(UnsyncedBatch { number, queued_at, work });
+            return Ok(Vec::new());
+        }
+        debug_assert!(self.unsynced.is_empty(), "earlier batches are reported first");
+        self.has_just_synced = true;
+        if let Some(overlap) = &mut self.overlap {
+            overlap.note_sync(start, took_ns);
+        }
+        Ok(self.complete(work))
+    }
+
+    /// Takes the outcome of an overlapped sync. Returns the number of the last durable batch.
+    ///
+    /// # Errors
+    /// The sync failed. That is fatal.
+    pub(crate) fn end_sync(&mut self, ended: EndedSync) -> anyhow::Result<u64> {
+        if let Some(overlap) = &mut self.overlap {
+            overlap.note_sync(ended.start, ended.took_ns);
+        }
+        ended.durable.context(UNWRITABLE)
+    }
+
+    /// Takes the oldest batch with an overlapped sync, if its number is at most `durable`. The
+    /// caller must [complete](Self::complete) it.
+    pub(crate) fn pop_durable(&mut self, durable: u64) -> Option<Work> {
+        self.unsynced.front().filter(|batch| batch.number <= durable)?;
+        self.unsynced.pop_front().map(|batch| batch.work)
+    }
+
+    /// Counts a durable batch, and returns each group's newest token.
+    pub(crate) fn complete(&mut self, work: Work) -> Vec<(GroupId, IoToken)> {
+        let Work::Write(mut io) = work else { return Vec::new() };
+        for written in &io {
+            let group = written.record().group();
+            self.counts.entry(group).or_default().1 += 1;
+            if matches!(written, NodeIo::Removed { .. }) {
+                self.counts.remove(&group);
             }
         }
+        let tokens = NodeIo::newest_tokens(&io);
+        io.clear();
+        self.spare = io;
+        tokens
     }
 }
 
@@ -303,6 +409,10 @@ mod tests {
         NodeIo::Save { group, token, hard_state: None, first, entries }
     }
 
+    fn done(job: LogJob, outcome: Result<Vec<Fetched>, LogError>) -> CompletedJob {
+        CompletedJob { job, outcome, unsynced: None, took_ns: 0 }
+    }
+
     fn writer() -> LogWriter {
         let vfs = Arc::new(MemoryVfs::new());
         let config = WalConfig::default();
@@ -322,13 +432,13 @@ mod tests {
                     assert!(matches!(writer.read(group, range, 100), Err(LogError::Busy)));
                 }
             }
-            let job = writer.next_job().unwrap();
+            let job = writer.next_job(Mono(0)).unwrap();
             let Work::Read(ranges) = &job.work else { panic!("{job:?}") };
             assert_eq!(ranges.len(), WANTED_MAX);
             for one in ranges {
                 *read.entry(one.group).or_insert(0) += 1;
             }
-            writer.take_back(CompletedJob { job, outcome: Ok(Vec::new()) }).unwrap();
+            writer.take_back(done(job, Ok(Vec::new()))).unwrap();
         }
         assert_eq!((read.len(), read.values().sum::<usize>()), (80, 3 * WANTED_MAX));
     }
@@ -347,9 +457,9 @@ mod tests {
             }
             let range = EntryRange { first: Index(1), last: Index(900) };
             assert!(matches!(writer.read(GroupId(2), range, 100), Err(LogError::Busy)));
-            let job = writer.next_job().unwrap();
+            let job = writer.next_job(Mono(0)).unwrap();
             jobs.push(if matches!(job.work, Work::Read(_)) { 'r' } else { 'w' });
-            writer.take_back(CompletedJob { job, outcome: Ok(Vec::new()) }).unwrap();
+            writer.take_back(done(job, Ok(Vec::new()))).unwrap();
         }
         assert_eq!(jobs, "wrwwwwwrrrrr");
     }
@@ -363,9 +473,9 @@ mod tests {
         writer.stage(&mut vec![save(1, 1, 40), save(2, 1, 40), save(1, 2, 40), save(1, 3, 500)]);
         writer.stage(&mut vec![save(2, 2, 60), save(1, 4, 40)]);
         let mut batches = Vec::new();
-        while let Some(mut job) = writer.next_job() {
-            let outcome = job.perform(|| ());
-            batches.push(writer.take_back(CompletedJob { job, outcome }).unwrap());
+        while let Some(mut job) = writer.next_job(Mono(0)) {
+            let outcome = job.perform(&mut None, || ());
+            batches.push(writer.take_back(done(job, outcome)).unwrap());
         }
         let done = [
             vec![(one, IoToken(1)), (two, IoToken(1))],

@@ -19,6 +19,11 @@ impl RaftLoop {
         writes || (installs && !host.raft.any(is_done))
     }
 
+    /// Whether the start of a sync passes for the end of the earlier ones.
+    pub(super) fn trusts_start_by_bug(&self) -> bool {
+        self.host.makes(Bug::DurableAtNextSync)
+    }
+
     /// Under [`Bug::GroupsMixed`], redirects committed entries to the group with the highest id.
     pub(super) fn misroute_by_bug(&self, apply: &mut Apply) {
         if self.host.makes(Bug::GroupsMixed) && apply.group != SYSTEM_GROUP {

@@ -23,7 +23,8 @@ use quorate_raft::{Mono, Notice};
 use super::RaftLoop;
 use crate::{
     Error,
-    env::{Observed, nanoseconds},
+    datadir::SYSTEM_GROUP,
+    env::Observed,
     host::{ApplyInput, OldCopyGuard},
     oneshot::WakeBatch,
     requests::Milestone,
@@ -140,17 +141,23 @@ impl RaftLoop {
         if !effects.io.is_empty() {
             self.log.stage(&mut effects.io);
         }
-        self.log.holds_writes = now < self.next_write_at;
+        self.log.note_contention(|| self.node.has_proposals_to_append(SYSTEM_GROUP));
+        self.log.holds_writes = now < self.write_due();
         // There is no new job while one runs. The records stay staged and form the next batch.
-        let job = self.log.next_job();
+        let job = self.log.next_job(now);
         if self.sync_interval_ns > 0 && job.is_some() && self.log.runs_write() {
             self.next_write_at = now.after(self.sync_interval_ns);
         }
         #[cfg(feature = "mutants")]
         let job = job.map(|job| self.forget_votes_by_bug(job));
         if let Some(job) = job {
-            self.log_hangs_at = Some(now.after(nanoseconds(self.host.config.election_timeout)));
+            self.watch_for_hang();
+            self.node.space_batches(self.log.spacing_ns());
+            let overlaps = job.overlaps;
             self.host.log.put(job);
+            if overlaps && let Some(call) = &self.call_sync_thread {
+                call();
+            }
         }
     }
 

@@ -32,7 +32,10 @@ impl RaftLoop {
         now.since(hung_at) >= timeout_ns / HEARTBEAT_DELAY_DIVISOR
             && now.since(self.calls_ended_at) >= timeout_ns
             && self.inputs.iter().any(is_heartbeat)
-            && !self.inputs.iter().any(|input| matches!(input, RaftInput::LogDone(_)))
+            && !self
+                .inputs
+                .iter()
+                .any(|input| matches!(input, RaftInput::LogDone(_) | RaftInput::LogSynced(_)))
     }
 
     /// Times out the waiting proposals and reads.

@@ -42,6 +42,7 @@ mod effects;
 mod groups;
 mod hung_disk;
 mod inspect;
+mod log_outcomes;
 mod notices;
 mod pause;
 mod screening;
@@ -54,7 +55,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, earliest};
+use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, earliest};
 use quorate_raft::{GroupId, Index, Mono, NodeId, SnapshotMeta, Term, View};
 
 pub(crate) use self::echoes::Echoes;
@@ -111,7 +112,7 @@ pub struct RaftLoop {
     next_write_at: Mono,
     /// The deadline for stopping, once a stop was requested.
     end_at: Option<Mono>,
-    /// When the log loop's current job counts as hung; `None` if it has none.
+    /// When the log's oldest job or sync counts as hung; `None` if it has none.
     log_hangs_at: Option<Mono>,
     /// When a hung disk last ended the waiting calls.
     calls_ended_at: Mono,
@@ -123,6 +124,8 @@ pub struct RaftLoop {
     pub(crate) echoes: Option<Echoes>,
     /// The group whose apply loop the driver runs or wakes itself after this round.
     pub(crate) driver_applies: Option<GroupId>,
+    /// Has a thread take the queued job, whose sync overlaps; `None` if the driver polls for it.
+    pub(crate) call_sync_thread: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl fmt::Debug for RaftLoop {
@@ -181,6 +184,7 @@ impl RaftLoop {
             newly_applied: Vec::new(),
             echoes: None,
             driver_applies: None,
+            call_sync_thread: None,
         }
     }
 
@@ -194,9 +198,14 @@ impl RaftLoop {
         let inspections = self.inspections.next_deadline(self.host.config.request_timeout);
         let pending =
             self.active.oldest_proposal().map(|since| since.after(self.proposal_timeout_ns()));
-        let write = self.log.has_held_write().then_some(self.next_write_at);
+        let write = self.log.has_held_write().then(|| self.write_due());
         earliest([self.node.next_deadline(), inspections, pending, write, self.end_at])
             .filter(|_| !self.is_stalled_by_bug())
+    }
+
+    /// The earliest time for the log's next write.
+    fn write_due(&self) -> Mono {
+        self.next_write_at.max(self.log.spaced_until())
     }
 
     /// Whether a round has work to do now.
@@ -399,20 +408,8 @@ impl RaftLoop {
                 waiter.give(self.rewind(now, group, applied), &mut WakeBatch::default());
             }
             RaftInput::Retired(group, outcome) => self.retired(group, outcome),
-            RaftInput::LogDone(written) => {
-                self.log_hangs_at = None;
-                // A failed write ends the loop. A retry could report success for data that the
-                // kernel has dropped after the failed sync.
-                for (group, token) in self.log.take_back(*written)? {
-                    // This releases the messages that waited for the write, and lets a leader count
-                    // its own copy of the entries toward the quorum.
-                    self.step(now, NodeEvent::IoDone { group, token });
-                    if token == REMOVED {
-                        self.host.replicas.forgotten(group);
-                        self.end_removal(group, Ok(()));
-                    }
-                }
-            }
+            RaftInput::LogDone(done) => self.end_job(now, *done)?,
+            RaftInput::LogSynced(ended) => self.end_sync(now, *ended)?,
             // This input only causes a round, which reads the applied indexes by itself.
             RaftInput::Applied => {}
             RaftInput::Send(to, message) => self.effects.send.push((to, message)),

@@ -79,7 +79,8 @@ impl RaftLoop {
         let now = self.host.clock.now();
         self.replicas.values().for_each(|replica| replica.status.end(now));
         // Dropping a queued job closes the log.
-        drop(self.host.log.take(|| now.0));
+        drop(self.host.log.take(|_| true, || now.0));
+        self.host.log.set_unsynced_since(None);
         self.inspections.end(&mut batch);
         let removing = std::mem::take(&mut self.removing).into_values().flatten();
         let reads = std::mem::take(&mut self.reads).into_values().flat_map(|(_, waiters)| waiters);
@@ -110,6 +111,7 @@ impl RaftLoop {
                 | RaftInput::Aliases(_)
                 | RaftInput::Send(..)
                 | RaftInput::LogDone(_)
+                | RaftInput::LogSynced(_)
                 | RaftInput::Installed(_)
                 | RaftInput::Retired(..)
                 | RaftInput::KeepRecording

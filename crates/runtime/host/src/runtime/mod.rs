@@ -9,6 +9,7 @@ mod allocations;
 mod apply_thread;
 mod error;
 mod startup;
+mod sync_threads;
 mod threads;
 
 pub use self::{

@@ -458,6 +458,7 @@ impl HostBuilder {
 }
 
 fn log_loop(host: Arc<Host>) -> LogLoop {
+    let same = Arc::clone(&host);
     LogLoop {
         queue: Arc::clone(&host.log),
         clock: host.clock.clone(),
@@ -465,6 +466,7 @@ fn log_loop(host: Arc<Host>) -> LogLoop {
         observer: Arc::clone(&host.observer),
         stopwatches: Arc::clone(&host.stopwatches),
         complete: Box::new(move |job| host.raft.put(RaftInput::LogDone(Box::new(job)))),
+        end_sync: Box::new(move |sync| same.raft.put(RaftInput::LogSynced(Box::new(sync)))),
     }
 }
 

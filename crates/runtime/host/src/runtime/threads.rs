@@ -15,6 +15,7 @@
 //! | fallback | while the main thread writes | no | no |
 //! | one that [runs the round](crate::RaftWaker::run_inline) | for its input | no | no |
 //! | one that [runs I/O inline](crate::RaftWaker::run_inline_with) | for its input, and after a write | a quick write | a small run |
+//! | [sync thread](SyncThreads) | after its write, and after its sync | when syncs overlap | no |
 //!
 //! So one of the first two is always free for Raft, whatever the disk or a state machine does. The
 //! fallback thread is also the watchdog: it has the
@@ -22,7 +23,8 @@
 //! that can block, which is a job of the log or an inline apply.
 //!
 //! During a write, proposals are held in the queue and form the next batch (Raft thesis, section
-//! 10.2.2). All other input is served. See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
+//! 10.2.2), unless its sync overlaps. All other input is served.
+//! See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 //!
 //! # No wake-up is lost
 //!
@@ -34,7 +36,7 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     thread,
@@ -44,7 +46,10 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use quorate_raft::{GroupId, Mono};
 
-use super::apply_thread::{ApplyThread, InlineApply};
+use super::{
+    apply_thread::{ApplyThread, InlineApply},
+    sync_threads::SyncThreads,
+};
 use crate::{
     apply::StateMachine,
     env::{Idleness, Job, Jobs, nanoseconds},
@@ -82,6 +87,7 @@ pub struct RaftThreads {
     was_write_quick: AtomicBool,
     /// Held by an inline thread while it has the log.
     inline_write: Mutex<()>,
+    sync_threads: SyncThreads,
     apply: OnceLock<Arc<dyn InlineApply>>,
 }
 
@@ -108,15 +114,26 @@ impl RaftThreads {
     pub fn new(mut raft: RaftLoop, log: LogLoop, heartbeat_interval: Duration) -> Arc<Self> {
         let tick = heartbeat_interval / TICKS_PER_HEARTBEAT;
         raft.echoes = Some(Echoes::new(nanoseconds(tick)));
-        let threads = Arc::new(Self {
-            host: Arc::clone(&raft.host),
-            driver: Mutex::new(Driver { raft: Some(Box::new(raft)), alarm: AWAKE, ended: None }),
-            log,
-            tick,
-            blocking_work: Idleness::default(),
-            was_write_quick: AtomicBool::new(false),
-            inline_write: Mutex::new(()),
-            apply: OnceLock::new(),
+        raft.allow_overlapping_syncs();
+        let threads = Arc::new_cyclic(|weak: &Weak<Self>| {
+            let weak = Weak::clone(weak);
+            let call = move || weak.upgrade().iter().for_each(Self::call_sync_thread);
+            raft.call_sync_thread = Some(Box::new(call));
+            Self {
+                host: Arc::clone(&raft.host),
+                driver: Mutex::new(Driver {
+                    raft: Some(Box::new(raft)),
+                    alarm: AWAKE,
+                    ended: None,
+                }),
+                log,
+                tick,
+                blocking_work: Idleness::default(),
+                was_write_quick: AtomicBool::new(false),
+                inline_write: Mutex::new(()),
+                sync_threads: SyncThreads::default(),
+                apply: OnceLock::new(),
+            }
         });
         let weak = Arc::downgrade(&threads);
         threads.host.threads.get_or_init(|| weak);
@@ -134,21 +151,25 @@ impl RaftThreads {
     /// # Errors
     /// The Raft loop failed.
     pub fn drive(&self) -> anyhow::Result<()> {
+        let outcome = self.drive_until_end();
+        self.sync_threads.close();
+        outcome?;
+        // Wait for the other threads' writes to end, since the caller may expect that the log is
+        // closed and open it again.
+        drop(self.inline_write.lock());
+        self.sync_threads.join();
+        Ok(())
+    }
+
+    fn drive_until_end(&self) -> anyhow::Result<()> {
         loop {
-            if let Some(job) = self.log.take() {
+            if let Some(job) = self.log.take_serial() {
                 self.write_on_main_thread(job)?;
             }
             let mut driver = self.driver.lock();
-            let Some(raft) = &driver.raft else {
-                driver.outcome()?;
-                drop(driver);
-                // Wait for an inline write to end, since the caller may expect that the log is
-                // closed and open it again.
-                drop(self.inline_write.lock());
-                return Ok(());
-            };
+            let Some(raft) = &driver.raft else { return driver.outcome() };
             // Another thread's round has queued a job meanwhile.
-            if self.log.is_ready() {
+            if self.log.has_serial_job() {
                 continue;
             }
             driver.alarm = raft.sleep_deadline();
@@ -156,7 +177,7 @@ impl RaftThreads {
             MutexGuard::unlocked(&mut driver, || self.host.raft.wait(until));
             driver.alarm = AWAKE;
             // A queued job goes first, because acknowledgements wait for it.
-            if !self.log.is_ready() {
+            if !self.log.has_serial_job() {
                 driver.round()?;
             }
         }
@@ -188,10 +209,51 @@ impl RaftThreads {
         self.alert_fallback();
         let begun = self.host.clock.now();
         let is_small = job.work.entries().nth(INLINE_ENTRIES_MAX).is_none();
-        let done = self.log.run(job, begun);
-        let is_quick = self.host.clock.elapsed(begun) <= QUICK_WRITE_MAX;
+        let (done, sync) = self.log.run(job, begun);
+        debug_assert!(sync.is_none(), "only a sync thread takes a job that overlaps");
+        let is_quick = done.took_ns <= nanoseconds(QUICK_WRITE_MAX);
         self.was_write_quick.store(is_small && is_quick, Relaxed);
         self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
+    }
+
+    /// Has a sync thread take the queued job. Without one, the main thread runs it as any other.
+    fn call_sync_thread(self: &Arc<Self>) {
+        let threads = Arc::clone(self);
+        if !self.sync_threads.call(move || threads.run_sync_thread()) {
+            self.log.queue.forbid_overlap();
+        }
+    }
+
+    fn run_sync_thread(&self) {
+        while self.sync_threads.wait(|| self.log.has_overlapping_job()) {
+            if let Some(job) = self.log.take_overlapping() {
+                self.end_on_panic(|| self.write_overlapping(job));
+            }
+        }
+    }
+
+    /// Appends a batch, returns the log for the next one, and syncs.
+    fn write_overlapping(&self, job: LogJob) {
+        let report = |outcome| {
+            self.host.raft.put_without_wake(outcome);
+            self.run_inline();
+            self.host.raft.wake();
+        };
+        let (done, sync) = self.log.run(job, self.host.clock.now());
+        report(RaftInput::LogDone(Box::new(done)));
+        if let Some(sync) = sync {
+            report(RaftInput::LogSynced(Box::new(self.log.sync(sync))));
+        }
+    }
+
+    /// Runs a write on a thread whose panic would not stop the process.
+    fn end_on_panic(&self, write: impl FnOnce()) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(write)) {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+            // The log or a sync was lost, so the Raft loop would wait for it for ever.
+            self.host.end(anyhow::anyhow!("the log panicked: {text}"));
+        }
     }
 
     /// Restarts the fallback thread's ticks if they have stopped. Call it before work that can
@@ -283,7 +345,7 @@ impl RaftThreads {
                 driver.ended = Some(outcome);
                 return;
             }
-            if self.log.is_ready() || !self.host.raft.has_unseen_items() {
+            if self.log.has_serial_job() || !self.host.raft.has_unseen_items() {
                 break;
             }
         }
@@ -295,7 +357,7 @@ impl RaftThreads {
 
     /// Wakes the main thread if a round on this thread has left a job for the log.
     fn wake_main_for_job(&self) {
-        if self.log.is_ready() {
+        if self.log.has_serial_job() {
             self.host.raft.call();
         }
     }
@@ -304,7 +366,7 @@ impl RaftThreads {
     /// whether it did.
     fn write_inline(&self) -> bool {
         let Some(_writing) = self.inline_write.try_lock() else { return false };
-        let job = self.was_write_quick.load(Relaxed).then(|| self.log.take());
+        let job = self.was_write_quick.load(Relaxed).then(|| self.log.take_serial());
         let Some(job) = job.flatten() else { return false };
         self.host.raft.hold(RaftInput::is_proposal);
         // This thread is about to block, so the work that its rounds have left is passed on first.
@@ -312,12 +374,7 @@ impl RaftThreads {
         if let Some(apply) = self.apply.get() {
             apply.wake();
         }
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.write(job))) {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-            // The log was lost with the job, so the Raft loop would wait for it for ever.
-            self.host.end(anyhow::anyhow!("the log panicked: {text}"));
-        }
+        self.end_on_panic(|| self.write(job));
         true
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! - The time between two appends follows the time that a commit takes, so the delay stays a part
 //!   of a write's latency on any hardware. A disk that is slower than the limit spaces the appends
-//!   by itself, and nothing is added.
+//!   by itself, and nothing is added. While its syncs overlap, the driver sets another limit.
 //! - A batch leaves at once when as many writes are under way as lately ever were, since clients
 //!   that wait for their answers send no more. So a lone client is not held back.
 //! - A wait that no write has joined lowers that number, and the waiting ends with the load.

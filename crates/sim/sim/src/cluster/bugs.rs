@@ -67,6 +67,9 @@ pub(super) const ARCHIVE_LOSS_UNREPORTED: u16 = 314;
 /// A bug of the transport: a connection that moves data but no pong counts as dead.
 pub(super) const ONLY_PONGS_COUNT: u16 = 323;
 
+/// A bug that needs overlapping syncs.
+pub(super) const OF_OVERLAPS: u16 = 330;
+
 /// The bugs that only a faulty target exposes.
 pub(super) const OF_ARCHIVES: [u16; 2] = [ARCHIVE_TIMES_INFERRED, ARCHIVE_LOSS_UNREPORTED];
 
@@ -108,7 +111,7 @@ pub(super) fn faults(mutant: u16) -> Option<Vec<InjectedFault>> {
         OF_INSTALLS => Some(vec![InjectedFault::Strand, InjectedFault::InstallCut]),
         OF_LEADERSHIPS => Some(vec![InjectedFault::Depose]),
         OF_VIEWS => Some(vec![InjectedFault::Pause]),
-        OF_STARTS => Some(vec![InjectedFault::CrashAll]),
+        OF_STARTS | OF_OVERLAPS => Some(vec![InjectedFault::CrashAll]),
         GUESSED_SALTS => {
             Some(vec![InjectedFault::Forge, InjectedFault::Forge, InjectedFault::Crash])
         }
@@ -178,6 +181,7 @@ const BUGS: &[(u16, Bug)] = &[
     (320, Bug::OneDiskStopsAll),
     (321, Bug::GenerationsIgnored),
     (322, Bug::StateDamageEnds),
+    (OF_OVERLAPS, Bug::Host(HostBug::DurableAtNextSync)),
 ];
 
 /// Enables a bug, in a build with the `mutants` feature.

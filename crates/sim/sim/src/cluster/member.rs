@@ -90,6 +90,8 @@ pub(super) struct Member {
     pub(super) has_risen: bool,
     /// The time until which syncs are slow, and their extra delay.
     pub(super) slow_disk: (u64, u64),
+    /// Whether the log's syncs may overlap.
+    overlaps_syncs: bool,
     /// Its disk completes no write before this time.
     pub(super) hung_until: u64,
     /// The time since which its process has run without a pause.
@@ -109,6 +111,8 @@ pub(super) struct Running {
     pub(super) handle: Handle,
     pub(super) raft: RaftLoop,
     pub(super) log: LogLoop,
+    /// The log's overlapping syncs that have not ended, by the event at which they began.
+    pub(super) syncs: BTreeMap<u64, quorate_host::LogSync>,
     /// Shared only while it is armed to run in the middle of a request.
     pub(super) apply: Arc<Mutex<ApplyLoop>>,
     pub(super) turns: Arc<Chances>,
@@ -278,6 +282,7 @@ impl Member {
                 finalizers: if plan.load.finalizes { plan.load.clients as u64 } else { 0 },
                 has_risen: false,
                 slow_disk: (0, 0),
+                overlaps_syncs: plan.disk.overlaps,
                 hung_until: 0,
                 awake_since: 0,
                 serves_since: 0,
@@ -369,7 +374,10 @@ impl Member {
             Arc::clone(&turns) as _,
             |opening| groups::open(opening, *config, ledger),
         )?;
-        let Started { handle, raft, log, apply, tasks } = started;
+        let Started { handle, mut raft, log, apply, tasks } = started;
+        if self.overlaps_syncs {
+            raft.allow_overlapping_syncs();
+        }
         let front = Arc::new(
             Front::new(handle.clone(), process.settings(&Attachments::default()), metrics)
                 .for_caller(self.caller.clone()),
@@ -387,6 +395,7 @@ impl Member {
             handle,
             raft,
             log,
+            syncs: BTreeMap::new(),
             apply: Arc::new(Mutex::new(apply)),
             turns,
             groups,

@@ -131,6 +131,21 @@ pub(super) struct DiskPlan {
     pub(super) sync_least_ns: u64,
     /// The mean additional duration.
     pub(super) sync_more_ns: u64,
+    /// Whether it is a network volume, on which the log's syncs may overlap.
+    pub(super) overlaps: bool,
+}
+
+impl DiskPlan {
+    /// A network volume in place of this disk, for some seeds.
+    fn or_volume(self, seed: u64, mutant: u16) -> Self {
+        let mut rng = Rng::fork(seed, 0x5_10e5);
+        if mutant != bugs::OF_OVERLAPS && (mutant != 0 || !rng.chance(300_000)) {
+            return self;
+        }
+        let sync_least_ns = one_of(&mut rng, &[MS, 4 * MS, 15 * MS]);
+        let sync_more_ns = sync_least_ns / one_of(&mut rng, &[1, 2, 8]);
+        Self { sync_least_ns, sync_more_ns, overlaps: true }
+    }
 }
 
 /// The workload.
@@ -299,7 +314,9 @@ impl Plan {
             disk: DiskPlan {
                 sync_least_ns: 50_000,
                 sync_more_ns: one_of(&mut rng, &[200_000, MS, 5 * MS, 20 * MS]),
-            },
+                overlaps: false,
+            }
+            .or_volume(seed, options.mutant),
             fault_every_ns: one_of(&mut rng, &[1, 2, 5, 10]) * SECOND,
             faults,
             skipped: BTreeSet::new(),

@@ -3,7 +3,13 @@
 use quorate_etcd_kv::Reader;
 use quorate_test_support::{cases, sweep};
 
-use super::{Member, World, chronicle::Chronicle, focus::Focus, plan::Plan, run, run_seed};
+use super::{
+    Member, World,
+    chronicle::Chronicle,
+    focus::Focus,
+    plan::{MS, Plan},
+    run, run_seed,
+};
 use crate::{core::Options, core::world::Counts};
 
 fn short() -> Options {
@@ -29,6 +35,18 @@ fn honest_runs_are_let_go_and_much_happens_in_them() {
     let counts =
         [sum.elections, sum.commits, sum.grants, sum.crashes, group_answers, groups_refused];
     assert!(counts.iter().zip(least).all(|(count, least)| *count >= least), "{counts:?}");
+}
+
+#[test]
+fn overlapping_syncs_end_in_any_order_and_lose_nothing() {
+    let plans = (0..).map(|seed| Plan::new(seed, &short()));
+    let on_volumes = plans.filter(|plan| plan.disk.overlaps && plan.disk.sync_more_ns >= 2 * MS);
+    let overtaking = on_volumes.take(cases(2, 12)).map(|plan| {
+        let (outcome, world) = run(plan, Chronicle::default());
+        assert_eq!(outcome.failure, None, "seed {}", outcome.seed);
+        world.overtaking_syncs
+    });
+    assert!(overtaking.sum::<u64>() > 0);
 }
 
 #[test]

@@ -69,6 +69,12 @@ pub(super) enum Event {
         boot: u64,
         side: Side,
     },
+    /// The overlapping sync ends that began at the event with the number `begun`.
+    SyncEnd {
+        member: usize,
+        boot: u64,
+        begun: u64,
+    },
     Tick {
         member: usize,
         boot: u64,
@@ -130,6 +136,8 @@ pub(super) struct World {
     pub(super) excused: BTreeSet<usize>,
     /// Members with a bit to flip before they start again.
     pub(super) rotten: BTreeSet<usize>,
+    /// The overlapping syncs that have ended before an earlier one.
+    pub(super) overtaking_syncs: u64,
     /// The power is to go while a snapshot is installed.
     pub(super) install_cut: bool,
     pub(super) handshakes: Handshakes,
@@ -169,6 +177,7 @@ impl World {
             history: History::default(),
             excused: BTreeSet::new(),
             rotten: BTreeSet::new(),
+            overtaking_syncs: 0,
             install_cut: false,
             handshakes: Handshakes::default(),
             lost: Vec::new(),
@@ -235,6 +244,7 @@ impl World {
         self.hash.add(at);
         match event {
             Event::Round { member, boot, side } => self.round(member, boot, side),
+            Event::SyncEnd { member, boot, begun } => self.end_sync(member, boot, begun),
             Event::Tick { member, boot } => self.tick(member, boot),
             Event::Arrival { from, to, peer_info, message } => {
                 self.arrive(from, to, peer_info, *message)
@@ -313,7 +323,11 @@ impl World {
                 running.raft.round().map(drop)
             }
             Side::Log => {
-                running.log.round();
+                if let Some(sync) = running.log.begin_round() {
+                    let begun = self.events;
+                    running.syncs.insert(begun, sync);
+                    self.queue.push(now + busy_ns, Event::SyncEnd { member, boot, begun });
+                }
                 Ok(())
             }
             Side::Apply => {
@@ -345,6 +359,35 @@ impl World {
             }
             Err(error) => self.stopped(member, &error),
         }
+    }
+
+    /// Ends an overlapping sync. Each has a duration of its own, so they end in any order.
+    fn end_sync(&mut self, member: usize, boot: u64, begun: u64) -> Result<(), Violation> {
+        let again = || Event::SyncEnd { member, boot, begun };
+        if !self.is_awake(member, Some(boot), again) {
+            return Ok(());
+        }
+        let Some(one) = self.members.get_mut(member) else { return Ok(()) };
+        if one.hung_until > self.now {
+            self.queue.push(one.hung_until + self.rng.below(MS), again());
+            return Ok(());
+        }
+        one.tell_time(self.now);
+        one.writes_since = None;
+        let Some(running) = &mut one.running else { return Ok(()) };
+        if let Some(sync) = running.syncs.remove(&begun) {
+            self.overtaking_syncs += u64::from(running.syncs.range(..begun).next().is_some());
+            running.log.finish(sync);
+        }
+        self.after_event(member)
+    }
+
+    /// The time from the queueing of a job of the log to its round, on a network volume. An
+    /// overlapping sync takes its time after the round.
+    fn volume_delay(&self, member: usize, sync_ns: u64) -> Option<u64> {
+        let running = self.members.get(member)?.running.as_ref()?;
+        let delay_ns = if running.log.has_overlapping_job() { THREAD_DELAY_NS } else { sync_ns };
+        self.plan.disk.overlaps.then_some(delay_ns)
     }
 
     /// Whether a side waits for a disk that hangs. It goes on when the disk does.
@@ -513,7 +556,8 @@ impl World {
                 Side::Beside => self.job_time(member),
                 Side::Log => self.disk_time(member),
             };
-            let delay_ns = self.rng.below(most_ns);
+            let on_volume = (side == Side::Log).then(|| self.volume_delay(member, most_ns));
+            let delay_ns = on_volume.flatten().unwrap_or_else(|| self.rng.below(most_ns));
             let now = self.now;
             if side == Side::Log && self.writes_already(member) {
                 continue;
@@ -539,7 +583,7 @@ impl World {
         // A leader that waits for no entry does not notice a disk that hangs: for another group, or while the log's head is cut.
         let waits =
             running.raft.view(SYSTEM_GROUP).is_some_and(|view| view.durable < view.last.index);
-        if running.log.is_ready() && waits {
+        if (running.log.is_ready() || !running.syncs.is_empty()) && waits {
             one.writes_since.get_or_insert(now);
         } else {
             one.writes_since = None;

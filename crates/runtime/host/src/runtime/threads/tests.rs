@@ -305,3 +305,47 @@ fn main_thread_writes_after_a_slow_sync_and_for_an_urgent_reader() {
     assert_eq!(leader.sync.next_caller(), main);
     assert_eq!(leader.stop(), [""; 0]);
 }
+
+/// Has a proposal meet a slow sync, so that its own sync overlaps.
+fn overlap(leader: &Leader) {
+    let bar = leader.sync.bar.lock();
+    leader.group.propose();
+    assert_eq!(leader.sync.next_caller(), leader.ids()[0]);
+    leader.group.propose();
+    leader.env.pass(Duration::from_millis(2));
+    drop(bar);
+    assert!(!leader.ids().contains(&leader.sync.next_caller()));
+    wait_until("both are applied", || leader.group.replica.status.applied() == leader.base + 2);
+}
+
+#[test]
+fn sync_thread_writes_while_the_main_thread_takes_proposals() {
+    let leader = Leader::start(NEVER);
+    overlap(&leader);
+    let bar = leader.sync.bar.lock();
+    leader.env.pass(Duration::from_secs(1));
+    leader.group.propose();
+    assert!(!leader.ids().contains(&leader.sync.next_caller()));
+    leader.env.pass(Duration::from_secs(1));
+    leader.group.propose();
+    assert_eq!(leader.read().recv_timeout(PATIENCE), Ok(leader.ids()[0]));
+    assert_eq!(leader.host.inputs(), 0);
+    drop(bar);
+    wait_until("all are applied", || leader.group.replica.status.applied() == leader.base + 4);
+    assert_eq!(leader.stop(), [""; 0]);
+}
+
+#[test]
+fn stop_waits_for_the_sync_threads() {
+    let leader = Leader::start(NEVER);
+    overlap(&leader);
+    let bar = leader.sync.bar.lock();
+    leader.env.pass(Duration::from_secs(1));
+    leader.group.propose();
+    leader.sync.next_caller();
+    leader.host.stop_raft();
+    wait_until("the Raft loop has ended", || leader.threads[1].is_finished());
+    assert!(!leader.threads[0].is_finished());
+    drop(bar);
+    assert_eq!(leader.stop(), [""; 0]);
+}
