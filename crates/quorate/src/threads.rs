@@ -98,6 +98,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     // From here on an error drops the member, which stops the threads started so far.
     let member = Member::new(Arc::clone(&process), state, Some(Arc::clone(&threads)));
     let raft = RaftThreads::new(raft, log, config.heartbeat_interval);
+    raft.scope_sync_threads(|work| as_own(work));
     let fallback = Arc::clone(&raft);
     let link = Arc::clone(&threads.link);
     threads.spawn("raft", move || raft.drive())?;

@@ -87,7 +87,7 @@ pub(crate) struct Fetched {
 }
 
 impl LogJob {
-    /// `appended` is called between a write and its sync. A sync that overlaps is left in `pending`.
+    /// `appended` is called between a write and its sync. An overlapping sync is left in `pending`.
     pub(crate) fn perform(
         &mut self,
         pending: &mut Option<PendingSync>,

@@ -32,8 +32,8 @@ const WRITE_BYTES_MAX: u64 = 16 << 20;
 /// The most ranges in one read job. For each group, the node asks for one range for the state
 /// machine and one for each peer.
 const WANTED_MAX: usize = 64;
-/// With this many running syncs, the next batch keeps its spacing from the last. Otherwise the syncs
-/// of many groups would begin in a burst, and the records behind it would wait for a whole one.
+/// With this many running syncs, the next batch keeps its spacing from the last. Otherwise the
+/// syncs of many groups would begin in a burst, and the next records would wait for a whole sync.
 const SPACED_FROM_SYNCS: usize = 5;
 
 const UNWRITABLE: &str = "the log can't be written";
@@ -255,8 +255,8 @@ impl LogWriter {
     }
 
     /// Takes as many staged records as fit into a batch. A batch may end after any record, since
-    /// data that must be atomic is one record. Also returns their payload in bytes, with that of the
-    /// first record that did not fit.
+    /// data that must be atomic is one record. Also returns their payload in bytes, with that of
+    /// the first record that did not fit.
     fn next_batch(&mut self) -> (Vec<NodeIo>, u64) {
         let mut bytes = 0;
         let fits = |(nth, io): &(usize, &NodeIo)| {

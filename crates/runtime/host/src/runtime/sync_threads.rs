@@ -30,8 +30,8 @@ struct State {
 }
 
 impl SyncThreads {
-    /// Makes sure that a thread looks for a job. A new one runs `work`, which must go on for as long
-    /// as [`SyncThreads::wait`] says. Returns `false` if no thread can be started.
+    /// Makes sure that a thread looks for a job. A new one runs `work`, which must go on for as
+    /// long as [`SyncThreads::wait`] says. Returns `false` if no thread can be started.
     pub(super) fn call(&self, work: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.state.lock();
         if let Some(idle) = state.idle.pop() {
@@ -79,5 +79,43 @@ impl SyncThreads {
     /// Waits until all threads have ended, after [`SyncThreads::close`].
     pub(super) fn join(&self) {
         self.ended.wait_while(&mut self.state.lock(), |state| state.count > 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use quorate_test_support::{PATIENCE, wait_until};
+
+    use super::*;
+
+    #[test]
+    fn sync_threads_are_bounded_reused_and_awaited() {
+        let threads = Arc::<SyncThreads>::default();
+        let bar = Arc::new(Mutex::new(()));
+        let barred = bar.lock();
+        let (woken, wakings) = mpsc::channel();
+        let call = || {
+            let same = Arc::clone(&threads);
+            let bar = Arc::clone(&bar);
+            let woken = woken.clone();
+            assert!(threads.call(move || {
+                drop(bar.lock());
+                while same.wait(|| false) {
+                    woken.send(()).unwrap();
+                }
+            }));
+        };
+        (0..=SYNCS_MAX).for_each(|_| call());
+        assert_eq!(threads.state.lock().count, SYNCS_MAX);
+        assert!(threads.wait(|| true), "a thread with a job does not sleep");
+        drop(barred);
+        wait_until("a thread is idle", || !threads.state.lock().idle.is_empty());
+        call();
+        wakings.recv_timeout(PATIENCE).unwrap();
+        threads.close();
+        threads.join();
+        assert_eq!(threads.state.lock().count, 0);
     }
 }

@@ -88,6 +88,7 @@ pub struct RaftThreads {
     /// Held by an inline thread while it has the log.
     inline_write: Mutex<()>,
     sync_threads: SyncThreads,
+    sync_thread_scope: OnceLock<fn(&dyn Fn())>,
     apply: OnceLock<Arc<dyn InlineApply>>,
 }
 
@@ -132,6 +133,7 @@ impl RaftThreads {
                 was_write_quick: AtomicBool::new(false),
                 inline_write: Mutex::new(()),
                 sync_threads: SyncThreads::default(),
+                sync_thread_scope: OnceLock::new(),
                 apply: OnceLock::new(),
             }
         });
@@ -143,6 +145,12 @@ impl RaftThreads {
     /// Lets inline threads run small rounds of `apply`. Only the first call has an effect.
     pub fn apply_inline<M: StateMachine + 'static>(&self, apply: Arc<ApplyThread<M>>) {
         self.apply.get_or_init(|| apply);
+    }
+
+    /// Runs each sync thread's work within `scope`, by which a program recognises the threads that
+    /// [`RaftThreads::drive`] waits for. Only the first call has an effect.
+    pub fn scope_sync_threads(&self, scope: fn(&dyn Fn())) {
+        self.sync_thread_scope.get_or_init(|| scope);
     }
 
     /// The main thread: writes the log, and drives the Raft loop between writes, until that loop
@@ -219,7 +227,11 @@ impl RaftThreads {
     /// Has a sync thread take the queued job. Without one, the main thread runs it as any other.
     fn call_sync_thread(self: &Arc<Self>) {
         let threads = Arc::clone(self);
-        if !self.sync_threads.call(move || threads.run_sync_thread()) {
+        let work = move || match threads.sync_thread_scope.get() {
+            Some(scope) => scope(&|| threads.run_sync_thread()),
+            None => threads.run_sync_thread(),
+        };
+        if !self.sync_threads.call(work) {
             self.log.queue.forbid_overlap();
         }
     }

@@ -17,7 +17,7 @@ struct Voter {
 }
 
 impl Voter {
-    /// A voter whose last write, which took `sync`, was met by a proposal. That one's job is queued.
+    /// A voter whose last write took `sync` and was met by a proposal, whose job is queued.
     fn contended(sync: Duration) -> Self {
         let vfs = MemoryVfs::new();
         let mut process = SteppedProcess::leading_on(&vfs);

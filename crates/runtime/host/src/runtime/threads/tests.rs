@@ -337,8 +337,14 @@ fn sync_thread_writes_while_the_main_thread_takes_proposals() {
 
 #[test]
 fn stop_waits_for_the_sync_threads() {
+    static IS_IN_SCOPE: AtomicBool = AtomicBool::new(false);
     let leader = Leader::start(NEVER);
+    leader.main.scope_sync_threads(|work| {
+        IS_IN_SCOPE.store(true, Relaxed);
+        work();
+    });
     overlap(&leader);
+    assert!(IS_IN_SCOPE.load(Relaxed));
     let bar = leader.sync.bar.lock();
     leader.env.pass(Duration::from_secs(1));
     leader.group.propose();
