@@ -13,8 +13,9 @@ pub(crate) const SYNCS_MAX: usize = 8;
 const SLOW_NS: u64 = 750_000;
 /// The duration of a larger batch may be due to its size.
 pub(super) const SMALL_BATCH_BYTES_MAX: u64 = 64 << 10;
-/// The batches that begin in the time of one sync, under load. A write waits for half a spacing.
-const BATCHES_PER_SYNC: u64 = 4;
+/// The batches that begin in the time of one sync, under load. A write waits for half a spacing at
+/// most, on average, and each batch costs every member a sync and messages.
+const BATCHES_PER_SYNC: u64 = 3;
 /// The longest spacing, however slow the disk is.
 const SPACING_NS_MAX: u64 = 10_000_000;
 /// The overlap ends after this many writes of which none met another's sync.
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn only_a_disk_that_is_slow_for_most_small_batches_overlaps() {
-        assert_eq!(contended(ALONE, [2 * MS]).spacing_ns(), Some(MS / 2));
+        assert_eq!(contended(ALONE, [2 * MS]).spacing_ns(), Some(2 * MS / BATCHES_PER_SYNC));
         assert_eq!(contended(ALONE, [900 * MS]).spacing_ns(), Some(SPACING_NS_MAX));
         assert!(!contended(ALONE, [MS / 10, 9 * MS, 9 * MS].repeat(100)).is_on());
         assert!(!contended(ALONE, [9 * MS].into_iter().chain([MS / 10; 10])).is_on());

@@ -395,7 +395,7 @@ mod tests {
     use bytes::Bytes;
     use quorate_raft::{EntryKind, EntryMeta, Index, Term};
     use quorate_storage::{Wal, WalConfig};
-    use quorate_vfs::MemoryVfs;
+    use quorate_vfs::{BadSectorVfs, MemoryVfs};
 
     use super::*;
 
@@ -418,6 +418,17 @@ mod tests {
         let config = WalConfig::default();
         let (log, _) = Wal::open(vfs, Path::new("wal"), config).unwrap();
         LogWriter::new(Box::new(log), false)
+    }
+
+    #[test]
+    fn syncs_overlap_only_on_files_that_allow_it() {
+        let segment = Path::new("wal/0000000000000001.wal");
+        let wrapped = BadSectorVfs::new(Arc::new(MemoryVfs::new()), segment, u64::MAX);
+        let config = WalConfig { segment_bytes: 0, ..WalConfig::default() };
+        let (log, _) = Wal::open(Arc::new(wrapped), Path::new("wal"), config).unwrap();
+        let mut writer = LogWriter::new(Box::new(log), false);
+        writer.allow_overlap();
+        assert!(writer.overlap.is_none());
     }
 
     /// Groups with low ids must not fill every read job.

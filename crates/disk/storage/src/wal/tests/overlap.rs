@@ -220,3 +220,16 @@ fn power_cut_between_overlapped_syncs_loses_nothing_reported() {
         assert!(wal.segments.oldest() > Some(1), "a segment was retired");
     }
 }
+
+#[test]
+fn rotation_syncs_the_running_batches_and_leaves_their_handles_behind() {
+    let (vfs, mut wal, [first, second, _third]) = three_running();
+    let steps = [save(0, 4, vec![entry(1, 4, 20_000)])];
+    first.finish().unwrap();
+    second.finish().unwrap();
+    let fourth = wal.append_overlapped(&records(&steps)).unwrap().unwrap();
+    assert_eq!(wal.next.segment, 2);
+    assert_eq!(entries_after(&vfs, CrashStyle::LoseAll).unwrap(), 3);
+    assert_eq!(fourth.finish().unwrap(), 4, "the third sync has not ended");
+    assert_eq!(entries_after(&vfs, CrashStyle::LoseAll).unwrap(), 4);
+}

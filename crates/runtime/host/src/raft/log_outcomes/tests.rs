@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_node::Scope;
+use quorate_node::{LogStore, Scope};
+use quorate_raft::{EntryRange, Index};
 use quorate_vfs::{Faults, MemoryVfs};
 
-use crate::{LogSync, log::SYNCS_MAX, testing::SteppedProcess};
+use crate::{LogSync, SYSTEM_GROUP, log::SYNCS_MAX, testing::SteppedProcess};
 
-const SYNC: Duration = Duration::from_millis(2);
+const SYNC: Duration = Duration::from_millis(3);
+const SPACING: Duration = Duration::from_millis(1);
 
 struct Voter {
     process: SteppedProcess,
@@ -44,7 +46,7 @@ impl Voter {
     }
 
     fn propose_and_begin(&mut self) -> Option<LogSync> {
-        self.process.env.pass(SYNC / 4);
+        self.process.env.pass(SPACING);
         self.propose();
         self.begin()
     }
@@ -123,7 +125,7 @@ fn running_syncs_are_bounded_and_the_last_ones_are_spaced() {
         syncs.extend(voter.begin());
     }
     assert_eq!(syncs.len(), 5);
-    let due = voter.process.host.clock.now().after(crate::nanoseconds(SYNC / 4));
+    let due = voter.process.host.clock.now().after(crate::nanoseconds(SPACING));
     assert_eq!(voter.process.raft.next_deadline(), Some(due));
     (0..SYNCS_MAX).for_each(|_| syncs.extend(voter.propose_and_begin()));
     assert_eq!(syncs.len(), SYNCS_MAX);
@@ -133,7 +135,7 @@ fn running_syncs_are_bounded_and_the_last_ones_are_spaced() {
 }
 
 #[test]
-fn leader_spaces_its_batches_by_a_quarter_of_a_sync() {
+fn leader_spaces_its_batches_by_a_third_of_a_sync() {
     let mut voter = Voter::contended(SYNC);
     let first = voter.begin().unwrap();
     // The leader learns of many clients, and that a commit takes long.
@@ -157,8 +159,33 @@ fn hang_is_timed_from_the_oldest_running_sync() {
     let second = voter.propose_and_begin().unwrap();
     voter.process.env.pass(SYNC);
     voter.finish(second).unwrap();
-    assert_eq!(voter.process.host.log_busy_for(), Some(SYNC + SYNC / 4));
+    assert_eq!(voter.process.host.log_busy_for(), Some(SYNC + SPACING));
     assert_eq!(voter.process.raft.log_hangs_at, Some(hangs_at));
     voter.finish(first).unwrap();
     assert_eq!((voter.process.host.log_busy_for(), voter.process.raft.log_hangs_at), (None, None));
+}
+
+#[test]
+fn read_of_the_log_makes_no_batch_durable() {
+    let mut voter = Voter::contended(SYNC);
+    let first = voter.begin().unwrap();
+    let range = EntryRange { first: Index(voter.base), last: Index(voter.base) };
+    voter.process.raft.log.read(SYSTEM_GROUP, range, 1).unwrap_err();
+    voter.process.raft.round().unwrap();
+    assert!(voter.process.log.has_serial_job() && voter.begin().is_none());
+    assert_eq!(voter.committed(), 0);
+    assert_eq!(voter.finish(first).unwrap(), 1);
+}
+
+#[test]
+fn write_without_a_sync_of_its_own_syncs_the_log() {
+    let mut voter = Voter::contended(SYNC);
+    // Without its name, the segment gives no further handle.
+    let files = voter.vfs.files().into_iter().map(|(path, _)| path);
+    let mut segments = files.filter(|path| path.extension().is_some_and(|it| it == "wal"));
+    let segment = segments.next_back().unwrap();
+    quorate_vfs::Vfs::remove(&voter.vfs, &segment).unwrap();
+    let syncs = voter.vfs.counts().syncs;
+    assert!(voter.process.log.has_overlapping_job() && voter.begin().is_none());
+    assert_eq!((voter.committed(), voter.vfs.counts().syncs), (1, syncs + 1));
 }
