@@ -111,7 +111,8 @@ pub(super) fn faults(mutant: u16) -> Option<Vec<InjectedFault>> {
         OF_INSTALLS => Some(vec![InjectedFault::Strand, InjectedFault::InstallCut]),
         OF_LEADERSHIPS => Some(vec![InjectedFault::Depose]),
         OF_VIEWS => Some(vec![InjectedFault::Pause]),
-        OF_STARTS | OF_OVERLAPS => Some(vec![InjectedFault::CrashAll]),
+        OF_OVERLAPS => Some(vec![InjectedFault::Crash]),
+        OF_STARTS => Some(vec![InjectedFault::CrashAll]),
         GUESSED_SALTS => {
             Some(vec![InjectedFault::Forge, InjectedFault::Forge, InjectedFault::Crash])
         }

@@ -69,6 +69,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod volume;
 mod watcher;
 mod wire;
 mod workloads;

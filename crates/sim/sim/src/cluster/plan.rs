@@ -415,6 +415,10 @@ impl Plan {
             self.faults.extend([InjectedFault::ApplyHangs, InjectedFault::DiskHangs]);
         }
         self.faults.extend(bugs::further_fault(self.mutant));
+        if self.mutant == bugs::OF_OVERLAPS {
+            self.disk.sync_least_ns = 40 * MS;
+            self.load.pause_ns = 50 * MS;
+        }
         if self.mutant == 231 {
             self.install_ns = 4 * SECOND;
         }

@@ -49,6 +49,14 @@ fn overlapping_syncs_end_in_any_order_and_lose_nothing() {
     assert!(overtaking.sum::<u64>() > 0);
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+fn batch_that_is_acknowledged_at_the_next_sync_is_found() {
+    let options = Options { mutant: super::bugs::OF_OVERLAPS, ..short() };
+    let failure = (0..20).find_map(|seed| run_seed(seed, &options).failure);
+    assert_eq!(failure.map(|it| it.judge), Some(crate::core::world::Judge::DiskMonotony));
+}
+
 #[test]
 fn absurd_adviser_changes_the_run_and_breaks_no_invariant() {
     for seed in cases(1..2, 0..3) {

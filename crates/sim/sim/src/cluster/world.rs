@@ -43,7 +43,7 @@ use crate::{
 /// How often a server looks at its clock.
 pub(super) const TICK_NS: u64 = 200 * MS;
 /// How much later than it could a thread runs, at most.
-const THREAD_DELAY_NS: u64 = 40_000;
+pub(super) const THREAD_DELAY_NS: u64 = 40_000;
 
 /// How often a member whose connections broke is taken for gone.
 const FALSE_ALARMS_PPM: u32 = 100_000;
@@ -272,7 +272,7 @@ impl World {
     }
 
     /// Whether this process is the one that was meant, and not standing still; if it stands still, `again` comes later.
-    fn is_awake(
+    pub(super) fn is_awake(
         &mut self,
         member: usize,
         boot: Option<u64>,
@@ -359,35 +359,6 @@ impl World {
             }
             Err(error) => self.stopped(member, &error),
         }
-    }
-
-    /// Ends an overlapping sync. Each has a duration of its own, so they end in any order.
-    fn end_sync(&mut self, member: usize, boot: u64, begun: u64) -> Result<(), Violation> {
-        let again = || Event::SyncEnd { member, boot, begun };
-        if !self.is_awake(member, Some(boot), again) {
-            return Ok(());
-        }
-        let Some(one) = self.members.get_mut(member) else { return Ok(()) };
-        if one.hung_until > self.now {
-            self.queue.push(one.hung_until + self.rng.below(MS), again());
-            return Ok(());
-        }
-        one.tell_time(self.now);
-        one.writes_since = None;
-        let Some(running) = &mut one.running else { return Ok(()) };
-        if let Some(sync) = running.syncs.remove(&begun) {
-            self.overtaking_syncs += u64::from(running.syncs.range(..begun).next().is_some());
-            running.log.finish(sync);
-        }
-        self.after_event(member)
-    }
-
-    /// The time from the queueing of a job of the log to its round, on a network volume. An
-    /// overlapping sync takes its time after the round.
-    fn volume_delay(&self, member: usize, sync_ns: u64) -> Option<u64> {
-        let running = self.members.get(member)?.running.as_ref()?;
-        let delay_ns = if running.log.has_overlapping_job() { THREAD_DELAY_NS } else { sync_ns };
-        self.plan.disk.overlaps.then_some(delay_ns)
     }
 
     /// Whether a side waits for a disk that hangs. It goes on when the disk does.
