@@ -9,7 +9,7 @@ use quorate_etcd_api::Limits;
 use quorate_etcd_kv::{COMMAND_VERSION, StoreLimits};
 use quorate_etcd_server::LowerLimits;
 
-use super::{bugs, focus::Focus, lasting::Illness};
+use super::{bugs, focus::Focus, lasting::Illness, volume::DiskPlan};
 use crate::{core::Options, rng::Rng};
 
 /// One millisecond, in nanoseconds.
@@ -122,30 +122,6 @@ pub(super) struct NetworkPlan {
     pub(super) damaged_ppm: Option<u32>,
     /// Whether a message may overtake an earlier one of its lane.
     pub(super) overtakes: bool,
-}
-
-/// The disk's latency.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DiskPlan {
-    /// The minimum duration of a sync.
-    pub(super) sync_least_ns: u64,
-    /// The mean additional duration.
-    pub(super) sync_more_ns: u64,
-    /// Whether it is a network volume, on which the log's syncs may overlap.
-    pub(super) overlaps: bool,
-}
-
-impl DiskPlan {
-    /// A network volume in place of this disk, for some seeds.
-    fn or_volume(self, seed: u64, mutant: u16) -> Self {
-        let mut rng = Rng::fork(seed, 0x5_10e5);
-        if mutant != bugs::OF_OVERLAPS && (mutant != 0 || !rng.chance(300_000)) {
-            return self;
-        }
-        let sync_least_ns = one_of(&mut rng, &[MS, 4 * MS, 15 * MS]);
-        let sync_more_ns = sync_least_ns / one_of(&mut rng, &[1, 2, 8]);
-        Self { sync_least_ns, sync_more_ns, overlaps: true }
-    }
 }
 
 /// The workload.

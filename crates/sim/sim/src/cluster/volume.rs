@@ -1,13 +1,38 @@
-//! A network volume, on which the syncs of a member's log overlap.
+//! The members' disks, and network volumes, on which the syncs of a member's log overlap.
 
 use super::{
-    plan::{InjectedFault, MS},
+    bugs,
+    plan::{InjectedFault, MS, one_of},
     world::{Event, THREAD_DELAY_NS, World},
 };
-use crate::core::world::Violation;
+use crate::{core::world::Violation, rng::Rng};
 
 /// The chance of a crash at the end of a sync that overlaps another.
 const CRASH_PPM: u32 = 20_000;
+
+/// The disk's latency.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DiskPlan {
+    /// The minimum duration of a sync.
+    pub(super) sync_least_ns: u64,
+    /// The mean additional duration.
+    pub(super) sync_more_ns: u64,
+    /// Whether it is a network volume, on which the log's syncs may overlap.
+    pub(super) overlaps: bool,
+}
+
+impl DiskPlan {
+    /// A network volume in place of this disk, for some seeds.
+    pub(super) fn or_volume(self, seed: u64, mutant: u16) -> Self {
+        let mut rng = Rng::fork(seed, 0x5_10e5);
+        if mutant != bugs::OF_OVERLAPS && (mutant != 0 || !rng.chance(300_000)) {
+            return self;
+        }
+        let sync_least_ns = one_of(&mut rng, &[MS, 4 * MS, 15 * MS]);
+        let sync_more_ns = sync_least_ns / one_of(&mut rng, &[1, 2, 8]);
+        Self { sync_least_ns, sync_more_ns, overlaps: true }
+    }
+}
 
 impl World {
     /// Ends an overlapping sync. Each has a duration of its own, so they end in any order.

@@ -233,3 +233,14 @@ fn rotation_syncs_the_running_batches_and_leaves_their_handles_behind() {
     assert_eq!(fourth.finish().unwrap(), 4, "the third sync has not ended");
     assert_eq!(entries_after(&vfs, CrashStyle::LoseAll).unwrap(), 4);
 }
+
+#[test]
+fn batch_that_frees_a_segment_is_left_to_the_own_sync() {
+    let (_, mut wal, _syncs) = three_running();
+    append(&mut wal, &[save(0, 4, vec![entry(1, 4, 20_000)])]).unwrap();
+    let steps = [Step::Compacted { group: 0, base: base(3, 1) }];
+    assert!(wal.append_overlapped(&records(&steps)).unwrap().is_none());
+    assert_eq!(wal.segments.oldest(), Some(1));
+    wal.sync().unwrap();
+    assert_eq!(wal.segments.oldest(), Some(2));
+}
