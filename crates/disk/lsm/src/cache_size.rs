@@ -51,3 +51,22 @@ impl CacheSize {
         usual.saturating_add(added).min(config.grown_cache_bytes).max(usual)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_returns_what_lists_have_earned_once_they_end() {
+        let config = LsmConfig { grown_cache_bytes: 1 << 30, ..LsmConfig::default() };
+        let mut size = CacheSize::default();
+        let usual = size.files_changed(1_000, &config);
+        assert_eq!(size.list_missed(LIST_PASSES * 1_000, &config), usual);
+        assert_eq!(size.list_missed(800, &config), usual + 800);
+        assert_eq!(size.files_changed(1_000, &config), usual + 700);
+        let aged = (0..100).map(|_| size.files_changed(1_000, &config));
+        assert_eq!(aged.reduce(|_, bound| bound), Some(usual));
+        // The earlier passes are forgotten too.
+        assert_eq!(size.list_missed(LIST_PASSES * 1_000, &config), usual);
+    }
+}
