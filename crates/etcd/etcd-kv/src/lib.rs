@@ -114,6 +114,7 @@ pub use schema::{
 pub use store::{Rewritten, Store, StoreLimits};
 pub use transfer::state_check::StateCheck;
 pub use watch::{WatchHub, WatchStream};
+pub use wire::push_header;
 
 /// Longest time to live of a lease, in seconds. Source: etcd `server/lease/lessor.go`.
 pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;

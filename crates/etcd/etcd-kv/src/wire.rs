@@ -3,7 +3,11 @@
 //! `prost` handles any buffer, a byte at a time. These functions know slices and vectors, and accept
 //! and produce exactly what it does.
 
-use prost::encoding::{WireType, decode_varint};
+use prost::{
+    Message,
+    encoding::{WireType, decode_varint},
+};
+use quorate_etcd_proto::etcdserverpb::ResponseHeader;
 
 /// The first byte of a field whose number is below 16.
 pub(crate) const fn key(number: u8, wire_type: WireType) -> u8 {
@@ -104,6 +108,16 @@ pub(crate) fn push_integer(number: u8, value: i64, out: &mut Vec<u8>) {
     if value != 0 {
         push_keyed(key(number, WireType::Varint), value.cast_unsigned(), out);
     }
+}
+
+/// Appends the header with which every response begins. Its two ids take ten bytes each.
+pub fn push_header(header: &ResponseHeader, out: &mut Vec<u8>) {
+    let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;
+    push_length(1, header.encoded_len(), out);
+    push_integer(1, cluster_id.cast_signed(), out);
+    push_integer(2, member_id.cast_signed(), out);
+    push_integer(3, revision, out);
+    push_integer(4, raft_term.cast_signed(), out);
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@ use std::{future::poll_fn, pin::pin, sync::Arc};
 use http::{Request, Response};
 use prost::Message;
 use quorate_etcd_common::methods::Method;
-use quorate_etcd_kv::{GetResponse, auth::AuthChange, is_get};
+use quorate_etcd_kv::{auth::AuthChange, is_get};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_probe::injected;
 use quorate_rpc::{
     CallFuture, ReplyBody, RequestBody,
-    admission::{Permit, SHARED_BYTES_MIN},
+    admission::Permit,
     grpc::{self, CallReply, CallScope, GrpcCall, RequestStream, Segments},
     sampling::TimedRequest,
 };
@@ -21,7 +21,7 @@ use super::{
     leader::{self, LeaderGuard},
     reply::{self, stream},
     sampled,
-    segments::PushEtcd,
+    segments::{PushEtcd, framed, framed_get, framed_put, framed_txn},
     txn_size,
 };
 use crate::{
@@ -182,13 +182,18 @@ impl EtcdCall<'_, '_> {
             Method::Range => {
                 let request = self.message().await?;
                 if is_get(&request) && !tikv_clients::reads_safe_point(front, &request) {
-                    return Ok(got(front, get::get(front, &request).await?));
+                    let PermittedResponse { response, permit } = get::get(front, &request).await?;
+                    return Ok(permitted_reply(front, framed_get(response), permit));
                 }
                 Box::pin(range(front, is_direct, request)).await
             }
-            Method::Put => Ok(done(&kv::put(front, self.message().await?).await?)),
+            Method::Put => {
+                Ok(CallReply::framed(framed_put(kv::put(front, self.message().await?).await?)))
+            }
             Method::Txn => {
-                Ok(done_permitted(front, kv::txn_with_permit(front, self.message().await?).await?))
+                let PermittedResponse { response, permit } =
+                    kv::txn_with_permit(front, self.message().await?).await?;
+                Ok(permitted_reply(front, framed_txn(response), permit))
             }
             Method::Watch => {
                 let guard = self.guard();
@@ -417,16 +422,6 @@ async fn range(
     })
 }
 
-/// Encodes the answer to a get. A large value is shared, as in any range.
-fn got(
-    front: &Front,
-    PermittedResponse { response: answer, permit }: PermittedResponse<GetResponse>,
-) -> CallReply {
-    let is_large = answer.kv.as_ref().is_some_and(|kv| kv.value.len() >= SHARED_BYTES_MIN);
-    let message = if is_large { framed(&pb::RangeResponse::from(answer)) } else { framed(&answer) };
-    permitted_reply(front, message, permit)
-}
-
 async fn safe_point(
     front: &Front,
     is_direct: bool,
@@ -447,12 +442,6 @@ fn done_permitted<M: Message + 'static>(
     PermittedResponse { response: answer, permit }: PermittedResponse<M>,
 ) -> CallReply {
     permitted_reply(front, framed(&answer), permit)
-}
-
-fn framed<M: Message + 'static>(message: &M) -> Segments {
-    let mut framed = Segments::default();
-    framed.push_framed(message);
-    framed
 }
 
 /// The encoded answer to a unary call, which may be large.

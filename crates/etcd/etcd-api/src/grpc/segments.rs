@@ -12,11 +12,13 @@ use prost::{
     encoding::{DecodeContext, WireType, skip_field},
 };
 use quorate_etcd_kv::{
-    push_pair_head,
+    GetResponse, push_header, push_pair_head,
     watch::{EventPart, WatchMessage},
 };
 use quorate_etcd_proto::{
-    etcdserverpb::{RangeResponse, RangeStreamResponse, SnapshotResponse},
+    etcdserverpb::{
+        PutResponse, RangeResponse, RangeStreamResponse, SnapshotResponse, TxnResponse,
+    },
     mvccpb::{Event, KeyValue},
 };
 use quorate_rpc::{
@@ -40,6 +42,49 @@ impl Pairs for Segments {
         self.push_pairs(kvs);
         kvs.clear();
     }
+}
+
+/// The answer to a get, with its prefix. A large value is shared, as in any range.
+pub(super) fn framed_get(answer: GetResponse) -> Segments {
+    if answer.kv.as_ref().is_some_and(|kv| kv.value.len() >= SHARED_BYTES_MIN) {
+        return framed(&RangeResponse::from(answer));
+    }
+    framed_by(answer.encoded_len(), |out| {
+        answer.header.inspect(|header| push_header(header, out));
+        answer.push_after_header(out);
+    })
+}
+
+/// The answer to a put, with its prefix.
+pub(super) fn framed_put(mut answer: PutResponse) -> Segments {
+    framed_by(answer.encoded_len(), |out| {
+        answer.header.take().inspect(|header| push_header(header, out));
+        answer.encode_raw(out);
+    })
+}
+
+/// The answer to a transaction, with its prefix.
+pub(super) fn framed_txn(mut answer: TxnResponse) -> Segments {
+    framed_by(answer.encoded_len(), |out| {
+        answer.header.take().inspect(|header| push_header(header, out));
+        answer.encode_raw(out);
+    })
+}
+
+/// Any message, with its prefix.
+pub(super) fn framed<M: Message + 'static>(message: &M) -> Segments {
+    let mut framed = Segments::default();
+    framed.push_framed(message);
+    framed
+}
+
+/// A message of `length` bytes that `push` encodes, with its prefix.
+fn framed_by(length: usize, push: impl FnOnce(&mut Vec<u8>)) -> Segments {
+    let mut framed = Segments::default();
+    framed.reserve(PREFIX_BYTES + length);
+    framed.push_prefix(length);
+    framed.push_with(push);
+    framed
 }
 
 /// Appends etcd's messages.
@@ -227,7 +272,7 @@ mod tests {
     use quorate_engine::{Durability, MemoryEngine};
     use quorate_etcd_kv::{Command, Committed, Store, WatchHub, watch::WatchLimits};
     use quorate_etcd_proto::etcdserverpb::{
-        PutRequest, PutResponse, ResponseHeader, WatchCreateRequest,
+        PutRequest, ResponseHeader, ResponseOp, WatchCreateRequest, response_op::Response,
     };
 
     use super::*;
@@ -270,6 +315,30 @@ mod tests {
         message.encode(&mut expected).unwrap();
         assert_eq!(segments.len(), expected.len());
         assert!(joined(segments) == expected, "{} bytes", expected.len());
+    }
+
+    #[test]
+    fn frequent_answers_have_the_bytes_of_any_other() {
+        let widest = ResponseHeader {
+            cluster_id: u64::MAX,
+            member_id: 1 << 63,
+            revision: -1,
+            raft_term: 300,
+        };
+        for header in [None, Some(ResponseHeader::default()), HEADER, Some(widest)] {
+            let sizes = [0, 3, 200, SHARED_BYTES_MIN];
+            let kvs = sizes.into_iter().flat_map(|size| [pair(size, 0), pair(size, 9)]);
+            for kv in kvs.chain([KeyValue::default()]).map(Some).chain([None]) {
+                let get = GetResponse { header, count: kv.is_some().into(), kv: kv.clone() };
+                let range = RangeResponse::from(get.clone());
+                assert_eq!(joined(framed_get(get)), joined(framed(&range)));
+                let put = PutResponse { header, prev_kv: kv };
+                assert_eq!(joined(framed_put(put.clone())), joined(framed(&put)));
+                let responses = vec![ResponseOp { response: Some(Response::ResponsePut(put)) }];
+                let txn = TxnResponse { header, succeeded: true, responses };
+                assert_eq!(joined(framed_txn(txn.clone())), joined(framed(&txn)));
+            }
+        }
     }
 
     #[test]

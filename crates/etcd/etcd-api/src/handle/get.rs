@@ -49,8 +49,12 @@ pub(crate) async fn get(
             PermittedResponse { response, permit }
         })
     };
-    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(readable_at.elapsed()));
-    let mut found = timer.end(found)?;
+    let mut found = {
+        let now = Instant::now();
+        let took = now.duration_since(readable_at);
+        front.metrics.range_seconds.feed([success(&found)], |it| it.observe(took));
+        timer.end_at(now, found)?
+    };
     layers::confirm(ticket).await?;
     front.complete(&mut found.response.header);
     Ok(found)

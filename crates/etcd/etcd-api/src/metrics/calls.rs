@@ -36,7 +36,7 @@ impl Metrics {
 
     /// Begins to time a read or a proposal.
     pub(crate) fn time_request(&self, kind: &'static str) -> RequestTimer<'_> {
-        RequestTimer { metrics: self, kind, success: "false", begun: Instant::now() }
+        RequestTimer { metrics: self, kind, success: "false", begun: Instant::now(), ended: None }
     }
 }
 
@@ -47,6 +47,7 @@ pub(crate) struct RequestTimer<'a> {
     kind: &'static str,
     success: &'static str,
     begun: Instant,
+    ended: Option<Instant>,
 }
 
 impl RequestTimer<'_> {
@@ -55,11 +56,17 @@ impl RequestTimer<'_> {
         self.success = success(&outcome);
         outcome
     }
+
+    /// The same, for a caller that has just read the clock.
+    pub(crate) fn end_at<T, E>(mut self, now: Instant, outcome: Result<T, E>) -> Result<T, E> {
+        self.ended = Some(now);
+        self.end(outcome)
+    }
 }
 
 impl Drop for RequestTimer<'_> {
     fn drop(&mut self) {
-        let took = self.begun.elapsed();
+        let took = self.ended.unwrap_or_else(Instant::now).duration_since(self.begun);
         self.metrics.request_seconds.feed([self.kind, self.success], |it| it.observe(took));
     }
 }

@@ -1,9 +1,15 @@
 //! The usual get: one key with its value. It needs none of the state of a
 //! [range](crate::read::range) that is read in slices, and no list.
 
+use prost::Message;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
-use crate::{ReadError, Reader, check, mvcc::read_view};
+use crate::{
+    ReadError, Reader, check,
+    mvcc::read_view,
+    push_pair,
+    wire::{push_integer, push_length},
+};
 
 /// The response to a range over one key. It is encoded as the same [`pb::RangeResponse`] is.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -17,6 +23,17 @@ pub struct GetResponse {
     /// 1 if the key exists.
     #[prost(int64, tag = "4")]
     pub count: i64,
+}
+
+impl GetResponse {
+    /// Appends the fields after the header, without the clones of key and value that `prost` makes.
+    pub fn push_after_header(&self, out: &mut Vec<u8>) {
+        if let Some(kv) = &self.kv {
+            push_length(2, kv.encoded_len(), out);
+            push_pair(kv, out);
+        }
+        push_integer(4, self.count, out);
+    }
 }
 
 impl From<GetResponse> for pb::RangeResponse {

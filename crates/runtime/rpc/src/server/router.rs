@@ -3,6 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::HashMap,
+    hash::{BuildHasherDefault, Hasher},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -28,7 +29,7 @@ const EXEMPT_SEGMENTS: [&str; 5] = ["livez", "readyz", "health", "metrics", "aut
 /// The services of a server, by the paths that they claim. Each serving thread has its own.
 pub(super) struct Router {
     services: Vec<Arc<dyn Service>>,
-    methods: HashMap<&'static str, Route>,
+    methods: HashMap<&'static str, Route, BuildHasherDefault<PathHasher>>,
     /// With positions in `services`; the longest first.
     prefixes: Vec<(&'static str, usize)>,
 }
@@ -40,12 +41,29 @@ struct Route {
     limits: ServiceLimits,
 }
 
+/// Hashes a path's length and its last eight bytes, in which methods differ. The table never
+/// changes, so a client cannot fill it with collisions.
+#[derive(Default)]
+struct PathHasher(u64);
+
+impl Hasher for PathHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        let end = bytes.last_chunk().copied().map_or(0, u64::from_le_bytes);
+        let mixed = (self.0 ^ end ^ bytes.len() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.0 = mixed ^ mixed >> 32;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 impl Router {
     pub(super) fn new(
         transport: &ClientTransport,
         services: Vec<Arc<dyn Service>>,
     ) -> Result<Self, ServeError> {
-        let mut methods = HashMap::new();
+        let mut methods = HashMap::default();
         let mut prefixes = Vec::new();
         for (service, spec) in services.iter().map(|it| it.spec()).enumerate() {
             for method in transport.metrics.grpc.register(&spec.methods) {
