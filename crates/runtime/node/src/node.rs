@@ -77,6 +77,7 @@ impl NodeShared {
         let mut round = Round {
             now: call.now,
             config: &self.config,
+            spacing_ns_min: self.tuned.spacing_ns_min,
             command_version: self.command_version,
             allowance: self.budget.allowance(&group.counted),
             held: *self.budget.held(),

@@ -117,6 +117,8 @@ pub(crate) struct Group {
 pub(crate) struct Round<'a> {
     pub(crate) now: Mono,
     pub(crate) config: &'a NodeConfig,
+    /// The least time between two batches, while the log's syncs overlap.
+    pub(crate) spacing_ns_min: Option<u64>,
     /// The newest version of commands that every member can apply.
     pub(crate) command_version: u8,
     /// The amounts that the group may hold.

@@ -176,7 +176,10 @@ impl Group {
         // While several clients write, a short delay makes the batch larger and saves syncs.
         let uncommitted = self.core.view().last.index.0.saturating_sub(self.committed.0);
         let spacing_ns_max = round.config.batch_spacing_ns_max;
-        self.batch_due = self.spacing.hold(round.now, waiting as u64, uncommitted, spacing_ns_max);
+        self.batch_due = match round.spacing_ns_min {
+            Some(spacing_ns_min) => self.spacing.pace(round.now, spacing_ns_min),
+            None => self.spacing.hold(round.now, waiting as u64, uncommitted, spacing_ns_max),
+        };
         if self.batch_due.is_some() {
             return;
         }

@@ -21,8 +21,8 @@ pub(super) struct TuningInForce {
     generation: u64,
     /// The configured `batch_entries_max`, once it was overridden.
     configured_batch_entries: Option<usize>,
-    /// The configured `batch_spacing_ns_max`, while it is overridden.
-    configured_spacing_ns: Option<u64>,
+    /// See [`Node::space_batches`].
+    pub(super) spacing_ns_min: Option<u64>,
 }
 
 impl NodeShared {
@@ -42,17 +42,11 @@ impl NodeShared {
 }
 
 impl Node {
-    /// Replaces the limit on the spacing of a leader's batches; `None` restores the configured one.
-    /// A driver whose syncs overlap sets it, since its disk then no longer spaces the batches.
+    /// Keeps a leader's batches at least this far apart; `None` restores the usual rule. A driver
+    /// whose syncs overlap sets it, since its disk then no longer spaces the batches.
     #[inline]
-    pub fn space_batches(&mut self, spacing_ns_max: Option<u64>) {
-        let NodeShared { config, tuned, .. } = &mut self.shared;
-        if let Some(spacing_ns_max) = spacing_ns_max {
-            tuned.configured_spacing_ns.get_or_insert(config.batch_spacing_ns_max);
-            config.batch_spacing_ns_max = spacing_ns_max;
-        } else if let Some(configured) = tuned.configured_spacing_ns.take() {
-            config.batch_spacing_ns_max = configured;
-        }
+    pub fn space_batches(&mut self, spacing_ns_min: Option<u64>) {
+        self.shared.tuned.spacing_ns_min = spacing_ns_min;
     }
 
     /// Replaces the tuning of all groups. Values are clamped, so any are safe. Like

@@ -5,7 +5,7 @@
 //!
 //! - The time between two appends follows the time that a commit takes, so the delay stays a part
 //!   of a write's latency on any hardware. A disk that is slower than the limit spaces the appends
-//!   by itself, and nothing is added. While its syncs overlap, the driver sets another limit.
+//!   by itself, and nothing is added. While its syncs overlap, [`Spacing::pace`] does that.
 //! - A batch leaves at once when as many writes are under way as lately ever were, since clients
 //!   that wait for their answers send no more. So a lone client is not held back.
 //! - A wait that no write has joined lowers that number, and the waiting ends with the load.
@@ -14,6 +14,10 @@ use quorate_raft::{Index, Mono};
 
 /// Two appends are at most this many commit times apart, if the second is held back.
 const SPACING_COMMITS: u64 = 2;
+/// While syncs overlap, at most this many batches begin in the time of one commit.
+const BATCHES_PER_COMMIT: u64 = 4;
+/// A longer commit counts as this long there, since a stall or a distant member has caused it.
+const PACED_COMMIT_NS_MAX: u64 = 40_000_000;
 /// A new commit time has this weight in the average, as a divisor.
 const AVERAGED_COMMITS: u64 = 8;
 /// A batch with this many writes has little left to save.
@@ -53,6 +57,14 @@ impl Spacing {
             self.held_writes.get_or_insert(waiting);
             due
         })
+    }
+
+    /// Until when any batch is held back while syncs overlap. Busy processors lengthen the commits,
+    /// and so make the batches larger and fewer. A lone client's writes are further apart anyway.
+    pub(crate) fn pace(&self, now: Mono, spacing_ns_min: u64) -> Option<Mono> {
+        let share_ns = self.commit_ns.min(PACED_COMMIT_NS_MAX) / BATCHES_PER_COMMIT;
+        let due = self.appended_at.after(spacing_ns_min.max(share_ns));
+        (now < due).then_some(due)
     }
 
     /// Takes note of a batch of `count` writes that ends at `last`, behind `uncommitted` others.
@@ -112,6 +124,17 @@ mod tests {
         assert_eq!(after_batches_of(3).hold(NOW, 2, 1, u64::MAX), None);
         assert!(after_batches_of(500).hold(NOW, LARGE_BATCH - 1, 0, u64::MAX).is_some());
         assert_eq!(after_batches_of(500).hold(NOW, LARGE_BATCH, 0, u64::MAX), None);
+    }
+
+    #[test]
+    fn overlapped_batches_keep_the_drivers_spacing_or_a_part_of_a_commit() {
+        let spacing = after_batches_of(3);
+        let due = NOW.after(COMMIT_NS / BATCHES_PER_COMMIT);
+        assert_eq!(spacing.pace(NOW, 5), Some(due));
+        assert_eq!(spacing.pace(due, 5), None);
+        assert_eq!(spacing.pace(due, COMMIT_NS), Some(NOW.after(COMMIT_NS)));
+        let stalled = Spacing { commit_ns: u64::MAX, ..spacing };
+        assert_eq!(stalled.pace(NOW, 5), Some(NOW.after(10_000_000)));
     }
 
     #[test]
