@@ -51,6 +51,7 @@ mod salvage;
 mod segments;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 

@@ -264,17 +264,17 @@ pub(super) struct Batch {
     pub chain: u32,
 }
 
-/// The batch at `offset` of `image`; its records go to `records`.
+/// The batch at the start of `bytes`, which lie at `offset` of their segment. Its records go to
+/// `records`.
 pub(super) fn batch_at<'a>(
-    image: &'a [u8],
+    bytes: &'a [u8],
     offset: usize,
+    framing: Framing,
     expected: &Expected,
     records: &mut Vec<Raw<'a>>,
 ) -> Result<Batch, Flaw> {
     records.clear();
-    let framing = Framing::of(image);
-    let (header, mut chain) =
-        BatchHeader::decode(image.get(offset..).unwrap_or_default(), framing)?;
+    let (header, mut chain) = BatchHeader::decode(bytes, framing)?;
     if header.salt != expected.salt
         || header.segment != expected.segment
         || header.batch != expected.batch
@@ -283,20 +283,20 @@ pub(super) fn batch_at<'a>(
     {
         return Err("batch does not follow the one before");
     }
-    let mut at = offset + framing.batch_header_bytes();
+    let mut at = framing.batch_header_bytes();
     let length = usize::try_from(header.records_bytes).map_err(|_| "batch is too long")?;
     let records_end = at.checked_add(length).ok_or("batch is too long")?;
     while at < records_end {
-        let (raw, next) = record_at(image, at, chain)?;
+        let (raw, next) = record_at(bytes, at, chain)?;
+        records.push(Raw { offset: offset + at, ..raw });
         at += raw.bytes;
         chain = next;
-        records.push(raw);
     }
     if at != records_end {
         return Err("records end beyond their batch");
     }
-    let chain = footer_at(image, at, chain, records.len(), at + FOOTER_BYTES - offset)?;
-    Ok(Batch { header, end: at + FOOTER_BYTES, chain })
+    let chain = footer_at(bytes, at, chain, records.len(), at + FOOTER_BYTES)?;
+    Ok(Batch { header, end: offset + at + FOOTER_BYTES, chain })
 }
 
 fn footer_at(
@@ -509,7 +509,7 @@ mod tests {
     fn a_batch_reads_back_as_written() {
         let (image, expected) = batch(&mut BatchWriter::default());
         let mut records = Vec::new();
-        let read = batch_at(&image, 0, &expected, &mut records).unwrap();
+        let read = batch_at(&image, 0, Framing::Salted, &expected, &mut records).unwrap();
         assert_eq!(read.end, image.len());
         assert_eq!(records.len(), 2);
         assert_eq!(records[0].body, b"thirteen chars");
@@ -524,9 +524,12 @@ mod tests {
             for bit in 0..8 {
                 let mut flipped = image.clone();
                 flipped[at] ^= 1 << bit;
-                assert!(batch_at(&flipped, 0, &expected, &mut Vec::new()).is_err(), "{at} {bit}");
+                assert!(
+                    batch_at(&flipped, 0, Framing::Salted, &expected, &mut Vec::new()).is_err(),
+                    "{at} {bit}"
+                );
             }
-            assert!(batch_at(&image[..at], 0, &expected, &mut records).is_err());
+            assert!(batch_at(&image[..at], 0, Framing::Salted, &expected, &mut records).is_err());
         }
     }
 
@@ -540,7 +543,7 @@ mod tests {
             Expected { opening: 2, ..expected },
             Expected { chain: 98, ..expected },
         ] {
-            assert!(batch_at(&image, 0, &wrong, &mut Vec::new()).is_err());
+            assert!(batch_at(&image, 0, Framing::Salted, &wrong, &mut Vec::new()).is_err());
         }
     }
 

@@ -21,7 +21,13 @@ pub fn decode_segment(image: &[u8]) -> (u64, u64) {
     let mut at = usize::try_from(DATA_START).unwrap_or(usize::MAX);
     let mut records: Vec<Raw<'_>> = Vec::new();
     let mut index = LogIndex::default();
-    while let Ok(read) = format::batch_at(image, at, &expected, &mut records) {
+    while let Ok(read) = format::batch_at(
+        image.get(at..).unwrap_or_default(),
+        at,
+        format::Framing::of(image),
+        &expected,
+        &mut records,
+    ) {
         for raw in &records {
             if recover::apply(&mut index, segment, raw).is_err() {
                 return (batches, records_seen);

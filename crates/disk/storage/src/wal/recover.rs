@@ -21,13 +21,14 @@ use quorate_raft::GroupId;
 use super::{
     error,
     format::{
-        self, ALIGN, BATCH_MAGIC, Batch, BatchHeader, DATA_START, Expected, Flaw, Framing, Raw,
-        SegmentHeader, UNKNOWN_VERSION,
+        self, ALIGN, BATCH_HEADER_BYTES, BATCH_MAGIC, Batch, BatchHeader, DATA_START, Expected,
+        FOOTER_BYTES, Flaw, Framing, Raw, SEGMENT_HEADER_BYTES, SegmentHeader, UNKNOWN_VERSION,
     },
     index::{Change, LogIndex, Misfit, RecordLocation},
     marks::{FILE_NAME, Mark, Marked},
     record::{self, Decoded},
-    segments::Segments,
+    segments::{Segment, Segments},
+    window::{PIECE_BYTES, Window},
 };
 
 /// A page that was never written.
@@ -65,22 +66,20 @@ pub(super) fn replay(
 ) -> Result<Option<Replayed>, LogError> {
     let mark = marked.newest;
     let mut numbers = numbers.to_vec();
-    let mut image = Vec::new();
-    discard_unborn(segments, &mut numbers, mark, &mut image)?;
+    discard_unborn(segments, &mut numbers, mark)?;
     check_newest(segments, numbers.last().copied(), mark)?;
     let Some(newest) = numbers.last().copied() else { return Ok(None) };
     let strays = split_strays(&mut numbers);
     let mut replay = Replay::new(marked);
     for number in &numbers {
-        segments.load(*number, &mut image)?;
-        replay.segment(segments, *number, &image, *number == newest)?;
+        replay.segment(segments, *number, *number == newest)?;
     }
     if let Some((group, index)) = replay.index.gap() {
         let what = format!("entry {index} of group {group} is missing, and the segment it was in");
         let oldest = numbers.first().copied().unwrap_or(1);
         return Err(error::corrupt(&segments.path(oldest.saturating_sub(1)), 0, what));
     }
-    replay.finish(&image, strays).map(Some)
+    replay.finish(strays).map(Some)
 }
 
 /// Discards the newest segment if its creation was interrupted before its header was durable, and
@@ -89,7 +88,6 @@ fn discard_unborn(
     segments: &mut Segments,
     numbers: &mut Vec<u64>,
     mark: Option<Mark>,
-    image: &mut Vec<u8>,
 ) -> Result<(), LogError> {
     let Some(newest) = numbers.last().copied() else { return Ok(()) };
     let head = segments.peek(newest)?;
@@ -102,14 +100,15 @@ fn discard_unborn(
         Ok(_) => "header of another segment",
         Err(flaw) => flaw,
     };
-    segments.load(newest, image)?;
+    let segment = segments.open(newest)?;
     let only = newest != 1 && !numbers.contains(&(newest - 1));
     let marked = mark.is_some_and(|mark| mark.segment >= newest);
     // Check only the position of the first batch. Later positions may hold a client's bytes, and
     // without a header there is no salt to distinguish them.
-    let start = usize::try_from(DATA_START).unwrap_or(usize::MAX);
+    let mut window = Window::default();
+    let bytes = window.at(segment, position(DATA_START), BATCH_HEADER_BYTES)?;
     let is_begun = [Framing::Salted, Framing::Unsalted].into_iter().any(|framing| {
-        let first = BatchHeader::decode(image.get(start..).unwrap_or_default(), framing);
+        let first = BatchHeader::decode(bytes, framing);
         first.is_ok_and(|(header, _)| header.segment == newest)
     });
     if only || marked || is_begun {
@@ -154,6 +153,18 @@ fn has_batch(image: &[u8], framing: Framing, wanted: impl Fn(&BatchHeader) -> bo
     used.any(|(page, start)| (start..start + page.len()).step_by(ALIGN).any(readable))
 }
 
+fn position(offset: u64) -> usize {
+    usize::try_from(offset).unwrap_or(usize::MAX)
+}
+
+/// A batch that has no witness yet.
+struct UnwitnessedBatch {
+    number: u64,
+    end: u64,
+    /// As they were checked; a second read might give others.
+    bytes: Vec<u8>,
+}
+
 /// A replay in progress.
 struct Replay {
     index: LogIndex,
@@ -163,8 +174,9 @@ struct Replay {
     expected: Option<Expected>,
     end: u64,
     segment_is_empty: bool,
-    /// Number and end of the batches of this segment that have no witness yet.
-    unwitnessed: VecDeque<(u64, u64)>,
+    segment_is_old: bool,
+    /// Only of the newest segment, since a successor witnesses all batches of another.
+    unwitnessed: VecDeque<UnwitnessedBatch>,
     witnessed_end: u64,
     /// The reason that there is no valid batch at `end`.
     loss: String,
@@ -179,6 +191,7 @@ impl Replay {
             expected: None,
             end: DATA_START,
             segment_is_empty: true,
+            segment_is_old: false,
             unwitnessed: VecDeque::new(),
             witnessed_end: DATA_START,
             loss: String::new(),
@@ -190,31 +203,46 @@ impl Replay {
         &mut self,
         segments: &mut Segments,
         number: u64,
-        image: &[u8],
         is_newest: bool,
     ) -> Result<(), LogError> {
         let path = segments.path(number);
+        let path_before = segments.path(number.saturating_sub(1));
         let flawed = |offset: u64, flaw: &str| error::corrupt(&path, offset, flaw);
+        let segment = segments.open(number)?;
+        let mut window = Window::default();
+        let head = window.at(segment, 0, SEGMENT_HEADER_BYTES)?;
         let header =
-            SegmentHeader::decode(image).map_err(|flaw| error::header(&path, image, flaw))?;
+            SegmentHeader::decode(head).map_err(|flaw| error::header(&path, head, flaw))?;
         if header.number != number {
             return Err(flawed(0, "header of another segment"));
         }
-        let mut expected = self.begin(segments, &header)?;
-        let mut records = Vec::new();
-        let flaw = loop {
-            let offset = usize::try_from(self.end).unwrap_or(usize::MAX);
-            match format::batch_at(image, offset, &expected, &mut records) {
-                Ok(batch) => self.batch(&path, &batch, &records, &mut expected)?,
-                Err(flaw) => break flaw,
+        let framing = Framing::of(head);
+        self.segment_is_old = !format::is_current(head);
+        let mut expected = self.begin(&path_before, &header)?;
+        self.loss = loop {
+            let offset = position(self.end);
+            let next =
+                BatchHeader::decode(window.at(segment, offset, BATCH_HEADER_BYTES)?, framing);
+            // Without the salt it may be a client's bytes, with any length.
+            let next = next.ok().filter(|(next, _)| next.salt == expected.salt);
+            let length = next.map_or(0, |(next, _)| position(next.records_bytes.into()));
+            let length = length.saturating_add(BATCH_HEADER_BYTES + FOOTER_BYTES);
+            let bytes = window.at(segment, offset, length)?;
+            let mut records = Vec::new();
+            match format::batch_at(bytes, offset, framing, &expected, &mut records) {
+                Ok(batch) => {
+                    self.batch(&path, &batch, &records, &mut expected)?;
+                    if is_newest {
+                        self.note_witnesses(&batch, bytes.get(..batch.end - offset).unwrap_or(&[]));
+                    }
+                }
+                Err(flaw) => break loss(flaw, bytes, offset, framing),
             }
         };
         self.expected = Some(expected);
-        self.loss = self.loss(flaw, image);
-        let segment = segments.get_mut(number).ok_or_else(|| flawed(0, "it is not open"))?;
         segment.end = self.end;
         if is_newest {
-            if self.has_witness(number, segment.written(image), &expected) {
+            if self.has_witness(segment, &mut window, framing, &expected)? {
                 return Err(flawed(self.end, &self.loss));
             }
             segment.end_reading();
@@ -224,24 +252,21 @@ impl Replay {
 
     /// Checks that the segment follows what was read before, and returns the expected values of its
     /// first batch.
-    fn begin(&mut self, segments: &Segments, header: &SegmentHeader) -> Result<Expected, LogError> {
+    fn begin(&mut self, path_before: &Path, header: &SegmentHeader) -> Result<Expected, LogError> {
         let SegmentHeader { number, first_batch, opening, previous_end, chain, salt, .. } = *header;
         if let Some(before) = &self.expected {
-            let path = segments.path(number - 1);
             if self.end < previous_end {
-                return Err(error::corrupt(&path, self.end, self.loss.as_str()));
+                return Err(error::corrupt(path_before, self.end, self.loss.as_str()));
             }
             if (self.end, before.batch, before.chain) != (previous_end, first_batch, chain) {
                 return Err(error::corrupt(
-                    &path,
+                    path_before,
                     previous_end,
                     "the next segment does not follow",
                 ));
             }
         }
         self.end = DATA_START;
-        self.witnessed_end = DATA_START;
-        self.unwitnessed.clear();
         self.segment_is_empty = true;
         Ok(Expected { salt, segment: number, batch: first_batch, opening, chain })
     }
@@ -262,13 +287,6 @@ impl Replay {
         self.end = batch.end as u64;
         self.segment_is_empty = false;
         self.check_mark(path, batch)?;
-        self.unwitnessed.push_back((number, self.end));
-        let marked = self.mark.filter(|mark| mark.segment == expected.segment);
-        let synced = batch.header.synced.max(marked.map_or(0, |mark| mark.batch));
-        while let Some((_, end)) = self.unwitnessed.front().filter(|(batch, _)| *batch <= synced) {
-            self.witnessed_end = *end;
-            self.unwitnessed.pop_front();
-        }
         *expected = Expected {
             batch: number + 1,
             opening: batch.header.opening,
@@ -276,6 +294,18 @@ impl Replay {
             ..*expected
         };
         Ok(())
+    }
+
+    /// Keeps the `bytes` of a batch of the newest segment, until a witness shows it to be durable.
+    fn note_witnesses(&mut self, batch: &Batch, bytes: &[u8]) {
+        let marked = self.mark.filter(|mark| mark.segment == batch.header.segment);
+        let synced = batch.header.synced.max(marked.map_or(0, |mark| mark.batch));
+        let number = batch.header.batch;
+        let bytes = if number > synced { bytes.to_vec() } else { Vec::new() };
+        self.unwitnessed.push_back(UnwitnessedBatch { number, end: self.end, bytes });
+        while let Some(witnessed) = self.unwitnessed.pop_front_if(|it| it.number <= synced) {
+            self.witnessed_end = witnessed.end;
+        }
     }
 
     /// Checks that the batch with the mark's number is the one that was marked.
@@ -291,62 +321,73 @@ impl Replay {
     }
 
     /// Whether there is evidence that the missing batch was acknowledged.
-    fn has_witness(&self, number: u64, image: &[u8], expected: &Expected) -> bool {
+    fn has_witness(
+        &self,
+        segment: &Segment,
+        window: &mut Window,
+        framing: Framing,
+        expected: &Expected,
+    ) -> Result<bool, LogError> {
+        let number = expected.segment;
         let marked =
             self.mark.is_some_and(|mark| mark.segment == number && mark.batch >= expected.batch);
-        let rest = usize::try_from(self.end).ok().and_then(|end| image.get(end..));
         // Without marks, a torn batch cannot be distinguished from a corrupt one. A batch written
         // by an opening is exempt, since no caller waits for it.
         let only_openings = expected.batch <= expected.opening + 1;
-        let framing = Framing::of(image);
-        let next = BatchHeader::decode(rest.unwrap_or_default(), framing).map(|(header, _)| header);
-        let is_next = next.is_ok_and(|header| {
+        let next = window.at(segment, position(self.end), BATCH_HEADER_BYTES)?;
+        let is_next = BatchHeader::decode(next, framing).is_ok_and(|(header, _)| {
             (header.salt, header.segment, header.batch, header.opening)
                 == (expected.salt, number, expected.batch, expected.opening)
         });
-        marked
-            || (self.is_unmarked && !only_openings && is_next)
-            || has_batch(rest.unwrap_or_default(), framing, |header| {
-                header.salt == expected.salt
-                    && header.segment == number
-                    && header.synced >= expected.batch
-            })
-    }
-
-    /// Describes what is lost with the batch at `self.end`, as far as its records can be read.
-    fn loss(&self, flaw: Flaw, image: &[u8]) -> String {
-        let start = usize::try_from(self.end).unwrap_or(usize::MAX);
-        let rest = image.get(start..).unwrap_or_default();
-        let framing = Framing::of(image);
-        let Ok((_, mut seed)) = BatchHeader::decode(rest, framing) else {
-            return format!("{flaw}, in an acknowledged batch");
-        };
-        let mut at = start + framing.batch_header_bytes();
-        while let Ok((raw, next)) = format::record_at(image, at, seed) {
-            (at, seed) = (at + raw.bytes, next);
+        if marked || (self.is_unmarked && !only_openings && is_next) {
+            return Ok(true);
         }
-        let name = record::guess_name(image.get(at..).unwrap_or_default());
-        format!("{flaw}, in an acknowledged batch, from {at} on, apparently in {name}")
+        let is_witness = |header: &BatchHeader| {
+            header.salt == expected.salt
+                && header.segment == number
+                && header.synced >= expected.batch
+        };
+        // The pieces overlap, since a header may begin at the end of one.
+        for start in (self.end..segment.unwritten_from()).step_by(PIECE_BYTES) {
+            let piece = window.at(segment, position(start), PIECE_BYTES + BATCH_HEADER_BYTES)?;
+            if has_batch(piece, framing, is_witness) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
-    fn finish(self, image: &[u8], strays: Vec<u64>) -> Result<Replayed, LogError> {
+    fn finish(self, strays: Vec<u64>) -> Result<Replayed, LogError> {
         let Some(expected) = self.expected else {
             return Err(error::corrupt(Path::new(FILE_NAME), 0, "no segment was read"));
         };
-        let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
-        let tail = image.get(at(self.witnessed_end)..at(self.end)).unwrap_or_default();
+        let tail = self.unwitnessed.into_iter().flat_map(|batch| batch.bytes).collect();
         Ok(Replayed {
             index: self.index,
             expected,
             end: self.end,
             segment_is_empty: self.segment_is_empty,
             unsettled: Unsettled {
-                segment_is_old: !format::is_current(image),
-                unwitnessed: (self.witnessed_end, tail.to_vec()),
+                segment_is_old: self.segment_is_old,
+                unwitnessed: (self.witnessed_end, tail),
                 strays,
             },
         })
     }
+}
+
+/// Describes what is lost with the batch in `bytes`, which lie at `offset`, as far as its records
+/// can be read.
+fn loss(flaw: Flaw, bytes: &[u8], offset: usize, framing: Framing) -> String {
+    let Ok((_, mut seed)) = BatchHeader::decode(bytes, framing) else {
+        return format!("{flaw}, in an acknowledged batch");
+    };
+    let mut at = framing.batch_header_bytes();
+    while let Ok((raw, next)) = format::record_at(bytes, at, seed) {
+        (at, seed) = (at + raw.bytes, next);
+    }
+    let name = record::guess_name(bytes.get(at..).unwrap_or_default());
+    format!("{flaw}, in an acknowledged batch, from {} on, apparently in {name}", offset + at)
 }
 
 /// Applies `raw` to `index`.

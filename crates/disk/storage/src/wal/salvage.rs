@@ -73,7 +73,14 @@ impl Salvage {
             let opening = self.last.map_or(0, |last| last.opening);
             let batch = header.and_then(|(BatchHeader { batch, chain, .. }, _)| {
                 let expected = Expected { salt, segment: number, batch, opening, chain };
-                format::batch_at(image, at, &expected, &mut records).ok()
+                format::batch_at(
+                    image.get(at..).unwrap_or_default(),
+                    at,
+                    Framing::of(image),
+                    &expected,
+                    &mut records,
+                )
+                .ok()
             });
             match batch {
                 Some(batch) => {

@@ -53,11 +53,9 @@ impl Segment {
         Self { file, path, size_bytes, end: DATA_START, unwritten_from, has_single_pages: false }
     }
 
-    /// The part of the segment's `image` in which a batch header may begin.
-    pub(super) fn written<'a>(&self, image: &'a [u8]) -> &'a [u8] {
-        // A file system may keep written zeroes as a hole, and a header may end with some.
-        let end = usize::try_from(self.unwritten_from + DATA_START).unwrap_or(usize::MAX);
-        image.get(..end).unwrap_or(image)
+    /// In a segment that was just opened, the offset from which nothing was ever written.
+    pub(super) fn unwritten_from(&self) -> u64 {
+        self.unwritten_from
     }
 
     /// Prepares a segment that was read for appends. A long read leaves large folios in the cache,
@@ -166,21 +164,15 @@ impl Segments {
         }
     }
 
-    /// Opens segment `number`, which exists, and puts all of it into `image`. Space that was never
-    /// written is not read.
-    pub(super) fn load(&mut self, number: u64, image: &mut Vec<u8>) -> Result<(), LogError> {
+    /// Opens segment `number`, which exists.
+    pub(super) fn open(&mut self, number: u64) -> Result<&mut Segment, LogError> {
         let path = self.path(number);
         let failed = |what, source| error::io(&path, what, source);
         let file = self.vfs.open(&path, Open::Existing).map_err(|e| failed("open", e))?;
         let size_bytes = file.size_bytes().map_err(|e| failed("read its length", e))?;
-        // A fresh allocation is zeroed for free; clearing the old buffer is not.
-        *image = vec![0; usize::try_from(size_bytes).unwrap_or(usize::MAX)];
         let unwritten_from = file.unwritten_from().map_or(size_bytes, |from| from.min(size_bytes));
-        let (written, _) =
-            image.split_at_mut(usize::try_from(unwritten_from).unwrap_or(usize::MAX));
-        file.read_exact_at(written, 0).map_err(|e| failed("read", e))?;
-        self.live.insert(number, Segment::new(file, path, size_bytes, unwritten_from));
-        Ok(())
+        let segment = Segment::new(file, path, size_bytes, unwritten_from);
+        Ok(self.live.entry(number).insert_entry(segment).into_mut())
     }
 
     /// Another handle of segment `number`; `None` if the system gives none, as for lack of

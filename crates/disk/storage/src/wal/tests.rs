@@ -7,6 +7,7 @@ mod forged;
 mod misplaced;
 mod model;
 mod overlap;
+mod pieces;
 mod power_cuts;
 mod reopening;
 mod room;

@@ -13,6 +13,11 @@ use super::ServerConfig;
 const BASE_BYTES: usize = 32 << 20;
 /// The caches get this much under any limit.
 const BUDGET_BYTES_MIN: usize = 8 << 20;
+/// Large responses from memory get this fraction of what exceeds the base, and so do those from the
+/// disk. Each is held twice while it is encoded.
+const ANSWER_SHARE: usize = 8;
+/// They get this much under any limit.
+const ANSWER_BYTES_MIN: usize = 2 << 20;
 /// A full memtable may double while the one before it is written.
 const MEMTABLES_PER_ENGINE: usize = 3;
 
@@ -72,6 +77,12 @@ impl ServerConfig {
         if self.flight_recorder_bytes != usual.flight_recorder_bytes {
             budget.flight_recorder = self.flight_recorder_bytes;
         }
+        // Further lists wait, and one that exceeds this is still served, so nothing is refused.
+        if self.limits.answer_bytes_max == usual.limits.answer_bytes_max {
+            let share =
+                (limit_bytes.saturating_sub(BASE_BYTES) / ANSWER_SHARE).max(ANSWER_BYTES_MIN);
+            self.limits.answer_bytes_max = self.limits.answer_bytes_max.min(share as u64);
+        }
         self.cache_budget = budget;
         self
     }
@@ -104,6 +115,17 @@ mod tests {
         assert!(budget.memtable >= 32 << 20 && budget.raft_log >= 4 << 20);
         assert_eq!(WatchLimits::default().within(budget.watches), WatchLimits::default());
         assert_eq!(budget.flight_recorder, ServerConfig::default().flight_recorder_bytes);
+    }
+
+    #[test]
+    fn large_responses_fit_the_memory_unless_a_flag_sets_their_size() {
+        let fitted = |config: &ServerConfig, mebibytes: usize| {
+            config.clone().within_memory(mebibytes << 20).limits.answer_bytes_max >> 20
+        };
+        let mut config = ServerConfig::default();
+        assert_eq!([0, 64, 288, 4096].map(|limit| fitted(&config, limit)), [2, 4, 32, 64]);
+        config.limits.answer_bytes_max = 50 << 20;
+        assert_eq!(fitted(&config, 64), 50);
     }
 
     #[test]
