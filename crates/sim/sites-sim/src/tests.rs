@@ -44,7 +44,7 @@ fn each_write_is_delivered_or_stranded_once() {
 }
 
 /// Seeds that have failed.
-const FAILED_OPERATIONS: [u64; 3] = [2139, 10_562, 7_101_398];
+const FAILED_OPERATIONS: [u64; 4] = [2139, 10_562, 7_101_398, 72_133_021];
 
 #[test]
 fn every_prefix_serves_after_an_operators_acts() {

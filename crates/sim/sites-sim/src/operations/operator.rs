@@ -66,6 +66,10 @@ impl World {
 
     pub(super) fn share(&mut self, prefix: &'static str, at: usize) {
         if self.order(SiteChange::Share(about(prefix, NAMES[at]))) {
+            // It has ended the site's lapsed grants of other prefixes that overlap.
+            let overlaps =
+                |it: &str| it != prefix && (it.starts_with(prefix) || prefix.starts_with(it));
+            self.parent.grants.retain(|it, (owner, _)| *owner != at || !overlaps(it));
             self.parent.shares.insert((prefix, at));
         }
     }
