@@ -121,6 +121,8 @@ fn running_syncs_are_bounded_and_the_last_ones_are_spaced() {
     let mut voter = Voter::contended(SYNC);
     let mut syncs = vec![voter.begin().unwrap()];
     for _ in 0..SYNCS_MAX {
+        // The records of many groups come without the spacing of one leader's batches.
+        voter.process.raft.node.space_batches(None);
         voter.propose();
         syncs.extend(voter.begin());
     }
