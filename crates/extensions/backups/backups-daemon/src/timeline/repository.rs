@@ -221,7 +221,7 @@ impl Repository {
             }
         };
         let disputes = ledger.disputes(&own);
-        Ok(Some(Conflict { disputes, ledger, ..Conflict::of(finding(&what)) }))
+        Ok(Some(Conflict { ledger, disputes, ..Conflict::of(finding(&what)) }))
     }
 
     /// Records the descriptions of a cluster of `lineage`.
