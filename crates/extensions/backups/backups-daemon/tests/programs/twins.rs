@@ -14,9 +14,8 @@ use crate::{
 /// creation, as under a copy of the block device.
 fn overwrite(home: &Path, from: &str, to: &str) {
     let script = format!("mkdir -p {to}; find {to} -type f -delete; cp -a {from}/. {to}");
-    assert!(
-        Command::new("sh").current_dir(home).args(["-ec", &script]).status().unwrap().success()
-    );
+    let status = Command::new("sh").current_dir(home).args(["-ec", &script]).status();
+    assert!(status.is_ok_and(|status| status.success()), "{script}");
 }
 
 #[test]
