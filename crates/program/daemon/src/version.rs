@@ -34,7 +34,7 @@ pub(crate) fn as_etcd(reported: &str) -> String {
 const FIRST_PAGE_BYTES: u64 = 4096;
 
 /// The version, and the first eight digits of the linker's build id if there is one:
-/// `0.5.0+3fa9c2d1`.
+/// `0.6.0+3fa9c2d1`.
 pub(crate) fn build() -> String {
     let mut page = Vec::new();
     let read = File::open("/proc/self/exe")
