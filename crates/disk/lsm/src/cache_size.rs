@@ -6,7 +6,7 @@
 //!
 //! The engine has no clock. Each change of its files, such as a flush, ages both amounts.
 
-use crate::{LsmConfig, config::CACHE_SHARE};
+use crate::LsmConfig;
 
 /// Lists read the data this many times before the cache grows for them.
 const LIST_PASSES: u64 = 3;
@@ -17,6 +17,8 @@ const AGING_SHARE: u64 = 8;
 #[expect(clippy::struct_field_names, reason = "a size ends in its unit")]
 pub(crate) struct CacheSize {
     data_bytes: u64,
+    /// The cache's share of the data.
+    share_bytes: u64,
     /// The values that lists have lately found outside the cache.
     missed_bytes: u64,
     added_bytes: u64,
@@ -26,6 +28,7 @@ impl CacheSize {
     /// Takes note of new files that hold `data_bytes`, and returns the bound.
     pub(crate) fn files_changed(&mut self, data_bytes: u64, config: &LsmConfig) -> usize {
         self.data_bytes = data_bytes;
+        self.share_bytes = data_bytes / config.cache_share;
         self.missed_bytes -= self.missed_bytes.div_ceil(AGING_SHARE);
         self.added_bytes -= self.added_bytes.div_ceil(AGING_SHARE);
         self.bound(config)
@@ -42,7 +45,7 @@ impl CacheSize {
 
     /// The part of the bound that the data and its lists account for, without the minimum.
     pub(crate) fn earned_bytes(&self) -> usize {
-        usize::try_from(self.data_bytes / CACHE_SHARE + self.added_bytes).unwrap_or(usize::MAX)
+        usize::try_from(self.share_bytes + self.added_bytes).unwrap_or(usize::MAX)
     }
 
     fn bound(&self, config: &LsmConfig) -> usize {

@@ -13,8 +13,6 @@ const FILE_GROWTH: u64 = 8;
 /// index then has about 64 MiB.
 const BLOCKS_PER_TABLE: u64 = 2 << 20;
 const BLOCK_GROWTH: usize = 4;
-/// A growing cache takes this fraction of the data.
-pub(crate) const CACHE_SHARE: u64 = 16;
 /// The size up to which a server's cache grows. The indexes and filters of 100 GB take about half.
 const GROWN_CACHE_BYTES_MAX: usize = 384 << 20;
 
@@ -27,8 +25,10 @@ pub struct LsmConfig {
     pub memtable_bytes: usize,
     /// Memory for cached data, index and filter blocks together.
     pub cache_bytes: usize,
-    /// The cache grows with the data, as a sixteenth of it, and for repeated lists, up to this size.
+    /// The cache grows with the data, and for repeated lists, up to this size.
     pub grown_cache_bytes: usize,
+    /// A growing cache takes the data's size divided by this.
+    pub cache_share: u64,
     /// Table files that are kept open for reading.
     pub open_files_max: usize,
     /// A block ends once it has this many bytes; in a large table, up to four times as many.
@@ -59,6 +59,7 @@ impl Default for LsmConfig {
             memtable_bytes: 16 << 20,
             cache_bytes: 64 << 20,
             grown_cache_bytes: 0,
+            cache_share: 16,
             open_files_max: 512,
             block_bytes: 4 << 10,
             file_bytes: 16 << 20,
@@ -134,6 +135,7 @@ impl LsmConfig {
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         let rules = [
             (self.memtable_bytes > 0, "memtable_bytes must be above 0"),
+            (self.cache_share > 0, "cache_share must be above 0"),
             (self.open_files_max > 0, "open_files_max must be above 0"),
             ((16..=1 << 20).contains(&self.block_bytes), "block_bytes must be from 16 to 1 MiB"),
             ((256..=1 << 30).contains(&self.file_bytes), "file_bytes must be from 256 to 1 GiB"),
@@ -151,7 +153,7 @@ impl LsmConfig {
 
     /// The size of the cache for `data_bytes` of keys and values.
     pub(crate) fn cache_bytes_for(&self, data_bytes: u64) -> usize {
-        let share = usize::try_from(data_bytes / CACHE_SHARE).unwrap_or(usize::MAX);
+        let share = usize::try_from(data_bytes / self.cache_share).unwrap_or(usize::MAX);
         share.min(self.grown_cache_bytes).max(self.cache_bytes)
     }
 
@@ -199,6 +201,9 @@ mod tests {
             [0, 2 << 30, 100 << 30].map(|bytes| config.cache_bytes_for(bytes) >> 20)
         };
         assert_eq!([sizes(None), sizes(Some(8 << 20))], [[64, 128, 384], [8; 3]]);
+        let halved = LsmConfig { cache_share: 32, ..LsmConfig::default() }.with(&<_>::default());
+        assert_eq!(halved.cache_bytes_for(8 << 30) >> 20, 256);
+        assert!(LsmConfig { cache_share: 0, ..halved }.check().is_err());
     }
 
     #[test]

@@ -18,6 +18,9 @@ use quorate_vfs::VfsLock;
 /// The memtable takes this fraction of the live data, so that a large state has large files and
 /// rewrites its index less often.
 const MEMTABLE_SHARE: u64 = 64;
+/// The block cache takes this fraction of the data. That is half of the engine's usual share, since
+/// the values in frequent use are in the store's cache of newest versions.
+const CACHE_SHARE: u64 = 32;
 /// The maximum factor by which the memtable may exceed its configured size.
 const MEMTABLE_GROWTH_MAX: usize = 8;
 /// The feature level from which table files are compressed, which earlier releases cannot read.
@@ -128,6 +131,7 @@ impl LsmState {
     fn start(dir: &StateDir, resources: &LsmResources, draft: Draft) -> Result<Self, Error> {
         let EngineConfig { cache_bytes, memtable_bytes } = dir.config();
         let config = LsmConfig {
+            cache_share: CACHE_SHARE,
             memtable_bytes: memtable_bytes.max(1),
             cache_bytes,
             block_bytes: (memtable_bytes / 16).clamp(128, 4 << 10),

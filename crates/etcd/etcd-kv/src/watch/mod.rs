@@ -168,7 +168,7 @@ impl Default for WatchLimits {
             ring_bytes_max: 4 << 20,
             pull_bytes_max: 1 << 20,
             key_index_bytes_max: 16 << 20,
-            encoded_events_max: 8 * 1024,
+            encoded_events_max: 2 * 1024,
             history_bytes_max: 8 << 20,
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
