@@ -109,13 +109,16 @@ pub(super) trait PushEtcd {
 impl PushEtcd for Segments {
     fn push_framed<M: Message + 'static>(&mut self, message: &M) {
         let length = message.encoded_len();
+        let any: &dyn Any = message;
         if length < SHARED_BYTES_MIN {
             self.reserve(PREFIX_BYTES + length);
             self.push_prefix(length);
-            return self.push_copied(message);
+            return match any.downcast_ref::<WatchMessage>() {
+                Some(watch) => self.push_with(|out| watch.push(out)),
+                None => self.push_copied(message),
+            };
         }
         self.push_prefix(length);
-        let any: &dyn Any = message;
         if let Some(watch) = any.downcast_ref::<WatchMessage>() {
             push_watch(self, watch);
         } else if let Some(range) = any.downcast_ref::<RangeResponse>() {
@@ -272,7 +275,8 @@ mod tests {
     use quorate_engine::{Durability, MemoryEngine};
     use quorate_etcd_kv::{Command, Committed, Store, WatchHub, watch::WatchLimits};
     use quorate_etcd_proto::etcdserverpb::{
-        PutRequest, ResponseHeader, ResponseOp, WatchCreateRequest, response_op::Response,
+        PutRequest, ResponseHeader, ResponseOp, WatchCreateRequest, WatchResponse,
+        response_op::Response,
     };
 
     use super::*;
@@ -382,6 +386,17 @@ mod tests {
         assert_eq!((message.events(), large.count()), (9, 4));
         check(&message);
         assert!(message.encode_to_vec() == message.into_response().encode_to_vec());
+    }
+
+    #[test]
+    fn small_watch_responses_are_those_of_prost() {
+        let events = vec![Event { kv: Some(pair(3, 0)), ..Event::default() }];
+        for (header, watch_id) in [(HEADER, 0), (HEADER, 300), (None, -1)] {
+            let plain = WatchResponse { header, watch_id, ..WatchResponse::default() };
+            check(&WatchMessage::from(WatchResponse { created: true, ..plain.clone() }));
+            check(&WatchMessage::from(WatchResponse { events: events.clone(), ..plain.clone() }));
+            check(&WatchMessage::from(plain));
+        }
     }
 
     #[test]

@@ -189,7 +189,7 @@ impl WatchStream {
             fits.then_some(event)
         });
         // The first is read next in any case.
-        let mut read = events.skip(1).take(PREFETCHED_EVENTS).filter_map(|(revision, at, pair)| {
+        let read = events.skip(1).take(PREFETCHED_EVENTS).filter_map(|(revision, at, pair)| {
             if at == 0 && revision.replaced_value.is_some() {
                 return None;
             }
@@ -201,6 +201,10 @@ impl WatchStream {
             let is_read = form.has_previous && responses.encoded.get(form).is_none();
             is_read.then(|| (pair, revision.predecessor(at)))
         });
+        let mut read = read.peekable();
+        if read.peek().is_none() {
+            return;
+        }
         // Only events from storage lack their predecessors' places.
         if self.reads_history() {
             let mut unplaced =

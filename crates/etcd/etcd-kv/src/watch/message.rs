@@ -83,6 +83,29 @@ impl WatchMessage {
         self.response.events.len() + self.part_events
     }
 
+    /// Appends its encoding, which is that of `prost`.
+    pub fn push(&self, out: &mut Vec<u8>) {
+        let WatchResponse { header, watch_id, .. } = self.response;
+        if self.response == (WatchResponse { header, watch_id, ..WatchResponse::default() }) {
+            header.inspect(|header| wire::push_header(header, out));
+            wire::push_integer(2, watch_id, out);
+        } else {
+            self.response.encode_raw(out);
+        }
+        self.encode_parts(out);
+    }
+
+    fn encode_parts(&self, buffer: &mut impl BufMut) {
+        for part in &self.parts {
+            match part {
+                EventPart::Encoded(encoded) => buffer.put_slice(encoded),
+                EventPart::Large(event) => {
+                    encoding::message::encode(EVENTS_FIELD.into(), &**event, buffer);
+                }
+            }
+        }
+    }
+
     /// The whole response. Decodes in one step.
     pub fn into_response(self) -> WatchResponse {
         let mut response = self.response;
@@ -156,14 +179,7 @@ impl From<WatchResponse> for WatchMessage {
 impl Message for WatchMessage {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
         self.response.encode_raw(buffer);
-        for part in &self.parts {
-            match part {
-                EventPart::Encoded(encoded) => buffer.put_slice(encoded),
-                EventPart::Large(event) => {
-                    encoding::message::encode(EVENTS_FIELD.into(), &**event, buffer);
-                }
-            }
-        }
+        self.encode_parts(buffer);
     }
 
     fn merge_field(

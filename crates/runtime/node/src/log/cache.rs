@@ -82,7 +82,16 @@ impl EntryCache {
     }
 
     /// Drops the oldest entries while there are more than `bytes_max` bytes, but none after `upto`.
+    #[inline]
     pub(crate) fn evict(&mut self, upto: Index, bytes_max: u64) {
+        if self.bytes > bytes_max {
+            self.drop_oldest(upto, bytes_max);
+        }
+    }
+
+    /// Apart, so that the check of each round is inlined.
+    #[inline(never)]
+    fn drop_oldest(&mut self, upto: Index, bytes_max: u64) {
         while self.bytes > bytes_max && self.first <= upto {
             let Some(entry) = self.entries.pop_front() else { return };
             self.bytes -= cost(&entry);
