@@ -228,7 +228,14 @@ fn unknown_variable<'v>(
     in_force: impl Fn(&str) -> Option<&'v str>,
 ) -> Result<(), String> {
     let loss = Protects::of_unknown_variable(name.trim_start_matches("ETCD_"), value, in_force);
-    let hint = table::suggestion(name, variable);
+    // Some images of etcd offer this one. Its name resembles the password for discovery.
+    let hint = if name == "ETCD_ROOT_PASSWORD" {
+        ", so it does not turn authentication on; add the user and role `root`, and run \
+         `quorate ctl auth enable`"
+            .to_owned()
+    } else {
+        table::suggestion(name, variable)
+    };
     draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
 }
 

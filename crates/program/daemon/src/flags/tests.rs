@@ -140,6 +140,15 @@ fn tls_is_for_https_urls_and_as_etcd_has_it() {
 }
 
 #[test]
+fn root_password_of_an_image_is_answered_with_the_commands() {
+    let Ok(Action::Serve(settings)) = asked("", &[("ETCD_ROOT_PASSWORD", "secret")]) else {
+        panic!("not taken")
+    };
+    let [warning] = &settings.warnings[..] else { panic!("{:?}", settings.warnings) };
+    assert!(warning.contains("ctl auth enable") && !warning.contains("did you mean"), "{warning}");
+}
+
+#[test]
 fn a_flag_beats_its_variable() {
     let variables = [("ETCD_NAME", "v"), ("ETCD_SNAPSHOT_COUNT", "7"), ("ETCD_NO_SUCH", "1")];
     let Ok(Action::Serve(settings)) = asked("--name f", &variables) else { panic!("not taken") };
