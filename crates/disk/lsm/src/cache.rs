@@ -137,7 +137,7 @@ impl BlockCache {
         }
     }
 
-    /// Takes note of values that a list has read from files, which may raise the bound.
+    /// Takes note of values or histories that a list has read from files, which may raise the bound.
     pub(crate) fn list_missed(&self, bytes: usize, config: &LsmConfig) {
         let mut size = lock(&self.size);
         self.bytes.store(size.list_missed(bytes as u64, config), Relaxed);

@@ -19,7 +19,7 @@ pub(crate) struct CacheSize {
     data_bytes: u64,
     /// The cache's share of the data.
     share_bytes: u64,
-    /// The values that lists have lately found outside the cache.
+    /// The values and histories that lists have lately found outside the cache.
     missed_bytes: u64,
     added_bytes: u64,
 }

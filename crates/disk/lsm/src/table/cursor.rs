@@ -278,6 +278,8 @@ fn history(index: &IndexCursor<'_>, id: BlockId, may_build: bool) -> Option<Hist
         }
     }
     let history = builder.finish();
+    // Lists that build the same histories again and again need a larger cache.
+    cache.list_missed(history.0.len(), &index.file.directory.config);
     cache.insert_derived(id, &history.0);
     Some(history)
 }
