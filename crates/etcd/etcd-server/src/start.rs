@@ -341,7 +341,7 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
     let mut usual = NodeConfig::new(raft, incarnation);
     usual.batch_spacing_ns_max = nanoseconds(BATCH_SPACING_MAX.min(config.heartbeat_interval / 10));
     usual.apply_lag_max = config.limits.apply_lag_max;
-    usual.cache_bytes_max = usual.cache_bytes_max.min(config.cache_budget.raft_log as u64);
+    config.cache_budget.lower_node(&mut usual);
     if let Some(lower) = &config.lower_limits {
         lower.lower_node(&mut usual);
     }

@@ -1,11 +1,12 @@
-//! Divides a limit on a process's memory among its caches.
+//! Divides a limit on a process's memory among its caches, and the queues whose excess can wait.
 //!
-//! The caches get half of what the process does not need anyway. The other half is for requests,
-//! connections, the allocator's overhead and the kernel's page cache. A share only lowers a cache's
-//! usual bound, and a flag that sets a size overrides it.
+//! The caches get half of what the process does not need anyway. The other half is for the log's
+//! entries, requests, connections, the allocator's overhead and the kernel's page cache. A share
+//! only lowers a usual bound, and a flag that sets a size overrides it.
 
 use quorate_duties::Feature;
 use quorate_etcd_kv::watch::WatchLimits;
+use quorate_node::NodeConfig;
 
 use super::ServerConfig;
 
@@ -18,6 +19,10 @@ const BUDGET_BYTES_MIN: usize = 8 << 20;
 const ANSWER_SHARE: usize = 8;
 /// They get this much under any limit.
 const ANSWER_BYTES_MIN: usize = 2 << 20;
+/// Each queue of the log's entries gets this fraction of what exceeds the base.
+const QUEUE_SHARE: usize = 8;
+/// It gets this much under any limit: a leader's window, and one message beyond it.
+const QUEUE_BYTES_MIN: usize = 4 << 20;
 /// A full memtable may double while the one before it is written.
 const MEMTABLES_PER_ENGINE: usize = 3;
 
@@ -36,6 +41,8 @@ pub struct CacheBudget {
     pub raft_log: usize,
     /// The flight recorder.
     pub flight_recorder: usize,
+    /// Each queue that entries pass on their way from a client to the state machine.
+    pub queue: usize,
 }
 
 impl CacheBudget {
@@ -47,6 +54,7 @@ impl CacheBudget {
         watches: usize::MAX,
         raft_log: usize::MAX,
         flight_recorder: usize::MAX,
+        queue: usize::MAX,
     };
 
     /// The shares of a process with this many `engines`. Parts with a small usual bound get a large
@@ -60,7 +68,26 @@ impl CacheBudget {
         let rest = budget - watches - raft_log - flight_recorder - memtables;
         let cache = rest / (engines + 1);
         let memtable = memtables / engines / MEMTABLES_PER_ENGINE;
-        Self { block_cache: cache, memtable, key_cache: cache, watches, raft_log, flight_recorder }
+        let queue = (limit_bytes.saturating_sub(BASE_BYTES) / QUEUE_SHARE).max(QUEUE_BYTES_MIN);
+        let (block_cache, key_cache) = (cache, cache);
+        Self { block_cache, memtable, key_cache, watches, raft_log, flight_recorder, queue }
+    }
+
+    /// Lowers the bounds on the entries that a node holds. Beyond each of them, entries wait in the
+    /// log or at their sender, so nothing is refused.
+    pub fn lower_node(&self, config: &mut NodeConfig) {
+        let queue_bytes = self.queue as u64;
+        for (bound, share) in [
+            (&mut config.cache_bytes_max, self.raft_log as u64),
+            (&mut config.inbox_bytes_max, queue_bytes),
+            (&mut config.raft.uncommitted_bytes_max, queue_bytes),
+            // A follower under the same limit then has room for all that is sent to it.
+            (&mut config.raft.inflight_bytes_max, queue_bytes / 2),
+            (&mut config.unwritten_bytes_max, queue_bytes),
+            (&mut config.apply_bytes_max, queue_bytes),
+        ] {
+            *bound = share.min(*bound);
+        }
     }
 }
 
@@ -83,6 +110,7 @@ impl ServerConfig {
                 (limit_bytes.saturating_sub(BASE_BYTES) / ANSWER_SHARE).max(ANSWER_BYTES_MIN);
             self.limits.answer_bytes_max = self.limits.answer_bytes_max.min(share as u64);
         }
+        self.limits.proposal_bytes_max = self.limits.proposal_bytes_max.min(budget.queue as u64);
         self.cache_budget = budget;
         self
     }
@@ -115,6 +143,40 @@ mod tests {
         assert!(budget.memtable >= 32 << 20 && budget.raft_log >= 4 << 20);
         assert_eq!(WatchLimits::default().within(budget.watches), WatchLimits::default());
         assert_eq!(budget.flight_recorder, ServerConfig::default().flight_recorder_bytes);
+    }
+
+    fn node(budget: CacheBudget) -> NodeConfig {
+        let mut config = NodeConfig::new(<_>::default(), 1);
+        budget.lower_node(&mut config);
+        config
+    }
+
+    /// The model of a member's memory: all caches full, and entries in every queue.
+    #[test]
+    fn caches_and_queues_fit_any_limit() {
+        let mut seed = 1_u64;
+        for _ in 0..2_000 {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let limit = (64 << 20) + (usize::try_from(seed >> 32).unwrap() >> (seed >> 28 & 7));
+            let config = ServerConfig::default().within_memory(limit);
+            let node = node(config.cache_budget);
+            let as_follower = node.raft.inflight_bytes_max + node.unwritten_bytes_max;
+            let proposed = config.limits.proposal_bytes_max + node.inbox_bytes_max;
+            let as_leader = proposed + node.raft.uncommitted_bytes_max;
+            let entries = as_follower.max(as_leader) + node.apply_bytes_max;
+            let caches = total(config.cache_budget, 1) as u64;
+            assert!(BASE_BYTES as u64 + caches + entries <= limit as u64, "{limit}");
+            assert!(node.cache_bytes_max <= config.cache_budget.raft_log as u64, "{limit}");
+            let sent = node.raft.inflight_bytes_max + node.raft.append_bytes_max;
+            assert!(sent <= node.unwritten_bytes_max, "{limit}");
+        }
+    }
+
+    #[test]
+    fn queues_of_a_large_machine_keep_their_bounds() {
+        let bounds = |budget| format!("{:?}", node(budget));
+        assert_eq!(bounds(CacheBudget::of(2 << 30, 1)), bounds(CacheBudget::UNLIMITED));
+        assert_eq!(CacheBudget::of(0, 1).queue, QUEUE_BYTES_MIN);
     }
 
     #[test]
