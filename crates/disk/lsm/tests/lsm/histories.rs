@@ -138,6 +138,28 @@ fn history_is_built_at_the_second_long_scan_and_serves_every_version() {
 }
 
 #[test]
+fn cache_grows_for_scans_that_evict_their_own_histories() {
+    let vfs = MemoryVfs::new();
+    drop(filled(&vfs));
+    let cache_bytes = 128 << 10;
+    let config = LsmConfig {
+        cache_bytes,
+        grown_cache_bytes: 4 << 20,
+        versioned: &[DATA],
+        ..LsmConfig::default()
+    };
+    let engine = Lsm::open(Arc::new(vfs), dir(), config).unwrap();
+    let cached_after = |scans| {
+        for _ in 0..scans {
+            scan(&engine, [0, 640], 9, true).unwrap();
+        }
+        engine.cached_bytes()
+    };
+    assert!(cached_after(3) <= cache_bytes);
+    assert!(cached_after(100) > cache_bytes);
+}
+
+#[test]
 fn damaged_block_gets_no_history_and_fails_only_its_own_scans() {
     let vfs = MemoryVfs::new();
     drop(filled(&vfs));
