@@ -84,7 +84,8 @@ impl CacheBudget {
             // A follower under the same limit then has room for all that is sent to it.
             (&mut config.raft.inflight_bytes_max, queue_bytes / 2),
             (&mut config.unwritten_bytes_max, queue_bytes),
-            (&mut config.apply_bytes_max, queue_bytes),
+            // The last piece for the state machine may exceed this bound by as much again.
+            (&mut config.apply_bytes_max, queue_bytes / 2),
         ] {
             *bound = share.min(*bound);
         }
@@ -111,6 +112,8 @@ impl ServerConfig {
             self.limits.answer_bytes_max = self.limits.answer_bytes_max.min(share as u64);
         }
         self.limits.proposal_bytes_max = self.limits.proposal_bytes_max.min(budget.queue as u64);
+        // An apply batch goes into the memtable whole, however full that is.
+        self.store_limits.run_bytes_max = self.store_limits.run_bytes_max.min(budget.memtable);
         self.cache_budget = budget;
         self
     }
@@ -163,10 +166,11 @@ mod tests {
             let as_follower = node.raft.inflight_bytes_max + node.unwritten_bytes_max;
             let proposed = config.limits.proposal_bytes_max + node.inbox_bytes_max;
             let as_leader = proposed + node.raft.uncommitted_bytes_max;
-            let entries = as_follower.max(as_leader) + node.apply_bytes_max;
+            let entries = as_follower.max(as_leader) + 2 * node.apply_bytes_max;
             let caches = total(config.cache_budget, 1) as u64;
             assert!(BASE_BYTES as u64 + caches + entries <= limit as u64, "{limit}");
             assert!(node.cache_bytes_max <= config.cache_budget.raft_log as u64, "{limit}");
+            assert!(config.store_limits.run_bytes_max <= config.cache_budget.memtable, "{limit}");
             let sent = node.raft.inflight_bytes_max + node.raft.append_bytes_max;
             assert!(sent <= node.unwritten_bytes_max, "{limit}");
         }
