@@ -260,7 +260,13 @@ fn history(index: &IndexCursor<'_>, id: BlockId, may_build: bool) -> Option<Hist
     if let Some(cached) = cache.get(id) {
         return Some(History(cached));
     }
-    if !(may_build && cache.misses_again(id)) {
+    if !may_build {
+        return None;
+    }
+    // Lists that keep missing their histories need a larger cache.
+    let config = &index.file.directory.config;
+    cache.list_missed(index.history_blocks().count() * config.block_bytes, config);
+    if !cache.misses_again(id) {
         return None;
     }
     let mut reader = BlockReader { cached_blocks: 0, buffers: None };
@@ -278,8 +284,6 @@ fn history(index: &IndexCursor<'_>, id: BlockId, may_build: bool) -> Option<Hist
         }
     }
     let history = builder.finish();
-    // Lists that build the same histories again and again need a larger cache.
-    cache.list_missed(history.0.len(), &index.file.directory.config);
     cache.insert_derived(id, &history.0);
     Some(history)
 }

@@ -138,11 +138,12 @@ fn history_is_built_at_the_second_long_scan_and_serves_every_version() {
 }
 
 #[test]
-fn cache_grows_for_scans_that_evict_their_own_histories() {
+fn cache_grows_for_scans_that_keep_missing_their_histories() {
     let vfs = MemoryVfs::new();
     drop(filled(&vfs));
     let cache_bytes = 128 << 10;
     let config = LsmConfig {
+        block_bytes: 1 << 10,
         cache_bytes,
         grown_cache_bytes: 4 << 20,
         versioned: &[DATA],
@@ -155,8 +156,10 @@ fn cache_grows_for_scans_that_evict_their_own_histories() {
         }
         engine.cached_bytes()
     };
-    assert!(cached_after(3) <= cache_bytes);
-    assert!(cached_after(100) > cache_bytes);
+    let early = cached_after(3);
+    assert!(early <= cache_bytes, "{early}");
+    let late = cached_after(100);
+    assert!(late > cache_bytes, "{late}");
 }
 
 #[test]
