@@ -137,10 +137,16 @@ impl BlockCache {
         }
     }
 
-    /// Takes note of values or histories that a list has read from files, which may raise the bound.
+    /// Takes note of values that a list has read from files, which may raise the bound.
     pub(crate) fn list_missed(&self, bytes: usize, config: &LsmConfig) {
         let mut size = lock(&self.size);
         self.bytes.store(size.list_missed(bytes as u64, config), Relaxed);
+    }
+
+    /// Raises the bound by `bytes`, for lists that are known to repeat.
+    pub(crate) fn grow(&self, bytes: usize, config: &LsmConfig) {
+        let mut size = lock(&self.size);
+        self.bytes.store(size.grow(bytes as u64, config), Relaxed);
     }
 
     fn shard_bytes(&self) -> usize {

@@ -9,7 +9,7 @@
 use crate::LsmConfig;
 
 /// Lists read the data this many times before the cache grows for them.
-const LIST_PASSES: u64 = 3;
+pub(crate) const LIST_PASSES: u64 = 3;
 /// A change of the files takes this fraction off the lists' amounts.
 const AGING_SHARE: u64 = 8;
 
@@ -19,7 +19,7 @@ pub(crate) struct CacheSize {
     data_bytes: u64,
     /// The cache's share of the data.
     share_bytes: u64,
-    /// The values and histories that lists have lately found outside the cache.
+    /// The values that lists have lately found outside the cache.
     missed_bytes: u64,
     added_bytes: u64,
 }
@@ -38,8 +38,12 @@ impl CacheSize {
     pub(crate) fn list_missed(&mut self, bytes: u64, config: &LsmConfig) -> usize {
         let missed_bytes = self.missed_bytes + bytes;
         self.missed_bytes = missed_bytes.min(self.data_bytes.saturating_mul(LIST_PASSES));
-        let added_bytes = self.added_bytes + (missed_bytes - self.missed_bytes).min(bytes);
-        self.added_bytes = added_bytes.min(config.grown_cache_bytes as u64);
+        self.grow((missed_bytes - self.missed_bytes).min(bytes), config)
+    }
+
+    /// Adds `bytes` for lists, and returns the bound.
+    pub(crate) fn grow(&mut self, bytes: u64, config: &LsmConfig) -> usize {
+        self.added_bytes = (self.added_bytes + bytes).min(config.grown_cache_bytes as u64);
         self.bound(config)
     }
 

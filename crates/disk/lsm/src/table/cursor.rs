@@ -1,6 +1,9 @@
 //! Walks the segments of one sorted run, in either direction.
 
-use std::{slice, sync::Arc};
+use std::{
+    slice,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use bytes::{Bytes, BytesMut};
 use quorate_engine::{Direction, Error};
@@ -16,6 +19,7 @@ use super::{
 };
 use crate::{
     cache::BlockId,
+    cache_size::LIST_PASSES,
     keys::{Span, behind_prefix, compare},
     segment::{Segment, overlapping},
 };
@@ -263,9 +267,7 @@ fn history(index: &IndexCursor<'_>, id: BlockId, may_build: bool) -> Option<Hist
     if !may_build {
         return None;
     }
-    // Lists that keep missing their histories need a larger cache.
-    let config = &index.file.directory.config;
-    cache.list_missed(index.history_blocks().count() * config.block_bytes, config);
+    note_missed_history(index);
     if !cache.misses_again(id) {
         return None;
     }
@@ -286,6 +288,17 @@ fn history(index: &IndexCursor<'_>, id: BlockId, may_build: bool) -> Option<Hist
     let history = builder.finish();
     cache.insert_derived(id, &history.0);
     Some(history)
+}
+
+/// Grows the cache for scans that keep missing the histories of a file. Their passes are counted
+/// over that file, since it is a small part of the data.
+fn note_missed_history(index: &IndexCursor<'_>) {
+    let TableFile { directory, missed_history_bytes, size_bytes, .. } = index.file;
+    let stored_bytes = index.history_blocks().flatten().map(|block| block.bytes as u64).sum();
+    if missed_history_bytes.fetch_add(stored_bytes, Relaxed) >= LIST_PASSES * size_bytes {
+        let bytes = index.history_blocks().count() * directory.config.block_bytes;
+        directory.cache.grow(bytes, &directory.config);
+    }
 }
 
 impl BlockReader {

@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -52,6 +52,8 @@ pub(crate) struct TableFile {
     damage: Mutex<Vec<Damage>>,
     /// Whether a copy of the whole file has met bytes that cannot be read.
     pub(crate) is_uncopyable: AtomicBool,
+    /// The stored bytes of the blocks whose history long scans have not found in the cache.
+    pub(super) missed_history_bytes: AtomicU64,
 }
 
 /// A block that failed its check, and the keys that depend on it.
@@ -104,6 +106,7 @@ impl TableFile {
             is_listed: AtomicBool::new(false),
             damage: Mutex::default(),
             is_uncopyable: AtomicBool::new(false),
+            missed_history_bytes: AtomicU64::new(0),
         }
     }
 

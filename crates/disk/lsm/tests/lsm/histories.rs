@@ -157,8 +157,8 @@ fn cache_grows_for_scans_that_keep_missing_their_histories() {
         engine.cached_bytes()
     };
     let early = cached_after(3);
-    assert!(early <= cache_bytes, "{early}");
-    let late = cached_after(100);
+    assert!(early <= cache_bytes / 2, "a cache that has not grown admits little: {early}");
+    let late = cached_after(8);
     assert!(late > cache_bytes, "{late}");
 }
 
