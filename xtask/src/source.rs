@@ -133,7 +133,7 @@ impl Source {
     }
 
     fn code(&self) -> Vec<(usize, &str)> {
-        let without_comment = |line: &'_ str| line.find("//").map_or(line.len(), |start| start);
+        let without_comment = |line: &'_ str| line.find("//").unwrap_or(line.len());
         let lines = (1..).zip(self.text.lines());
         lines
             .map(|(number, line)| (number, line.get(..without_comment(line)).unwrap_or_default()))

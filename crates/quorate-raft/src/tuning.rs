@@ -105,7 +105,7 @@ impl Core {
 
     /// The tuning in force.
     pub fn tuning(&self) -> Tuning {
-        self.tuned.as_ref().map(|tuned| tuned.tuning).unwrap_or_default()
+        self.tuned.as_ref().map_or_default(|tuned| tuned.tuning)
     }
 
     /// The timeout by the margin, in nanoseconds; `None` if the usual rule applies.

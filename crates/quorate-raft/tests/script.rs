@@ -499,8 +499,8 @@ fn describe_io(io: &Io) -> String {
     };
     match io {
         Io::Save { token, hard_state, append } => {
-            let hard_state = hard_state.as_ref().map(state).unwrap_or_default();
-            let append = append.map(|append| format!(" {}", append.range)).unwrap_or_default();
+            let hard_state = hard_state.as_ref().map_or_default(state);
+            let append = append.map_or_default(|append| format!(" {}", append.range));
             format!("saves #{token}{hard_state}{append}")
         }
         Io::Install { token, hard_state, snapshot } => {

@@ -14,7 +14,7 @@ impl<T: Test> World<'_, T> {
     /// Schedules the delivery of the messages in a member's outbox.
     pub(crate) fn send_all(&mut self, from: usize) {
         let running = self.members.get(from).and_then(|member| member.running.as_ref());
-        let sent = running.map(|running| running.outbox.take()).unwrap_or_default();
+        let sent = running.map_or_default(|running| running.outbox.take());
         let Some(sender) = self.members.get(from).map(|member| member.id) else { return };
         for (id, message) in sent {
             let Some(to) = self.members.iter().position(|member| member.id == id) else { continue };

@@ -71,7 +71,7 @@ impl Operator {
 
     /// Describes the pending step, for a failure report.
     pub(crate) fn waits(&self) -> Option<String> {
-        let error = self.error.map(|error| format!(" ({error})")).unwrap_or_default();
+        let error = self.error.map_or_default(|error| format!(" ({error})"));
         Some(format!("the operator waits at {}{error}", self.steps.front()?))
     }
 }

@@ -102,7 +102,7 @@ pub(crate) struct World<'a, T: Test> {
 pub(crate) fn run<T: Test>(test: &T, draft: &Draft) -> (Result<(), Breach>, Story) {
     let mut world = None;
     let outcome = catch_unwind(AssertUnwindSafe(|| world.insert(World::new(test, draft)).run()));
-    let story = world.map(|world| world.story).unwrap_or_default();
+    let story = world.map_or_default(|world| world.story);
     let outcome = outcome.unwrap_or_else(|panic| {
         Err(Breach::new(Promise::Survives, format!("A panic: {}", words(&*panic))))
     });

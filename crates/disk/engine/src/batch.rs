@@ -200,7 +200,7 @@ impl Batch {
     fn insert_parts(&mut self, table: Table, write: NewWrite<'_>, more_bytes: usize) {
         let runs = self.runs_mut(table, |spare| {
             let at = spare.iter().position(|(other, _)| other.is(table));
-            at.map(|at| spare.swap_remove(at).1).unwrap_or_default()
+            at.map_or_default(|at| spare.swap_remove(at).1)
         });
         let try_insert = |run: &mut SortedRun| run.try_insert(&write, more_bytes);
         while !runs.last_mut().and_then(Arc::get_mut).is_some_and(try_insert) {

@@ -212,7 +212,7 @@ const STRIDE_BYTES: usize = 1024;
 
 #[cold]
 fn shared_strides(one: &[u8], other: &[u8]) -> usize {
-    let strides = one.chunks_exact(STRIDE_BYTES).zip(other.chunks_exact(STRIDE_BYTES));
+    let strides = one.as_chunks::<STRIDE_BYTES>().0.iter().zip(other.as_chunks::<STRIDE_BYTES>().0);
     let shared = STRIDE_BYTES * strides.take_while(|(one, other)| one == other).count();
     shared + shared_words(one.split_at(shared).1, other.split_at(shared).1)
 }

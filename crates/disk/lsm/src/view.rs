@@ -100,7 +100,7 @@ impl Content {
     ) -> impl Iterator<Item = &Run> + use<'_> {
         let layer = self.layers.get(piece.depth);
         let stored = self.tree(table).filter(|_| layer.is_none());
-        let stored = stored.map(|tree| tree.runs.values()).unwrap_or_default();
+        let stored = stored.map_or_default(|tree| tree.runs.values());
         stored.chain(layer.and_then(|layer| layer.ingested.get(&table)))
     }
 

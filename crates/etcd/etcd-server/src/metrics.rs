@@ -99,7 +99,7 @@ fn logged_keys(encoded: &[u8]) -> Option<(String, String)> {
         Command::Txn(txn) => check::first_keys(txn)?,
         _ => return None,
     };
-    Some((logged_key(key), range_end.map(|end| logged_key(end)).unwrap_or_default()))
+    Some((logged_key(key), range_end.map_or_default(|end| logged_key(end))))
 }
 
 /// Records that a compaction is completely purged.

@@ -119,5 +119,5 @@ pub fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
 
 /// The directory that holds `path`, which is `.` for a bare name.
 pub fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| *dir != "").unwrap_or(Path::new("."))
+    path.parent().filter(|dir| !dir.is_empty()).unwrap_or(Path::new("."))
 }

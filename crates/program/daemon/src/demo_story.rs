@@ -27,6 +27,6 @@ impl Story {
     /// Its name and its summary, as the help lists them.
     pub fn described(self) -> (String, String) {
         let value = clap::ValueEnum::to_possible_value(&self).unwrap_or_default();
-        (value.get_name().to_owned(), value.get_help().map(ToString::to_string).unwrap_or_default())
+        (value.get_name().to_owned(), value.get_help().map_or_default(ToString::to_string))
     }
 }

@@ -141,9 +141,7 @@ impl Client {
         let trailers = frame.as_ref().and_then(|it| it.trailers_ref()).unwrap_or(&head.headers);
         let error = match frame.as_ref().and_then(|it| it.data_ref()) {
             Some(text) if !head.status.is_success() => String::from_utf8_lossy(text).into_owned(),
-            _ => {
-                Status::from_header_map(trailers).map(|it| it.message().into()).unwrap_or_default()
-            }
+            _ => Status::from_header_map(trailers).map_or_default(|it| it.message().into()),
         };
         (head.headers, error)
     }

@@ -518,7 +518,7 @@ fn undo_keeps_within_its_limits_and_the_servers() {
     let shown = member.ctl("undo --prefix /p/ --to 11");
     assert_has(&shown, &["Not listed: 1989;", "Bring back: 2009\n"]);
     member.ctl(command_of(&shown));
-    assert!(member.ctl("get /p/ --prefix") == before);
+    assert_eq!(member.ctl("get /p/ --prefix"), before);
     assert_eq!(member.revision(), 12 + 32 + 9, "batches of 64 keys, and large keys alone");
 
     let strict = Member::start("--max-txn-ops=5 --max-request-bytes=2000");

@@ -242,7 +242,7 @@ impl LogStore for StoredLog {
         range: EntryRange,
         bytes_max: u64,
     ) -> Result<Vec<Entry>, LogError> {
-        let held = self.groups.get(&group).map(GroupState::indexes).unwrap_or_default();
+        let held = self.groups.get(&group).map_or_default(GroupState::indexes);
         if range.is_empty() || !held.contains(&range.first.0) {
             return Err(LogError::Unavailable { group, index: range.first });
         }

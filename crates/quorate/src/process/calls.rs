@@ -213,7 +213,7 @@ impl Process {
         match question {
             Some((0, group, _)) => {
                 let seen = move |seen: Result<Inspection, _>| {
-                    reply(seen.map(|seen| encode_progress(&seen)).unwrap_or_default());
+                    reply(seen.map_or_default(|seen| encode_progress(&seen)));
                 };
                 group.replica.inspect(Waiter::Call(Box::new(seen)));
             }
@@ -237,7 +237,7 @@ impl Process {
             Some((4, group, term)) => group.chosen.store(term, SeqCst),
             Some((12, group, _)) => {
                 let encode = |version: u32| Encoder::collect(|to| to.u64(version.into()));
-                reply(group.versions.declared().map(encode).unwrap_or_default());
+                reply(group.versions.declared().map_or_default(encode));
             }
             _ => reply(Vec::new()),
         }

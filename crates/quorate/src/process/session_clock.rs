@@ -43,7 +43,7 @@ pub(super) fn tend(process: &Process, group: &Arc<Group>) {
         SessionClock::Proposing => return,
         SessionClock::Running { term, after, since } if leads == Some(term) => (term, after, since),
         SessionClock::Running { .. } | SessionClock::Stopped => {
-            *clock = leads.map(|term| SessionClock::start(group, term)).unwrap_or_default();
+            *clock = leads.map_or_default(|term| SessionClock::start(group, term));
             return;
         }
     };

@@ -121,7 +121,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
             }
             Command::Change(seed, change) => {
                 let published =
-                    || self.group.map(|it| Records::clone(&it.records.load())).unwrap_or_default();
+                    || self.group.map_or_default(|it| Records::clone(&it.records.load()));
                 let outcome = self.batch.records.get_or_insert_with(published).apply(*seed, change);
                 self.answers.is_news = true;
                 outcome.map(|()| index)

@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(sessions.admit(8, first(1), b"a"), Err(Error::AnswerLost));
         assert!(matches!(sessions.admit(9, first(2), b"a"), Ok(Admitted::Repeated([7, ..]))));
         let encoded = Encoder::collect(|to| sessions.encode(to));
-        assert!(Decoder::whole(&encoded, Sessions::decode) == Some(sessions));
+        assert_eq!(Decoder::whole(&encoded, Sessions::decode), Some(sessions));
     }
 
     #[test]

@@ -110,7 +110,7 @@ impl Head {
             Some(group) => Encoder::collect(|to| {
                 self.stamp.iter().fold(to.raw(GROUP_TAG).u64(group.0), |to, it| it.encode(to))
             }),
-            None => self.installed.as_ref().map(Membership::to_bytes).unwrap_or_default(),
+            None => self.installed.as_ref().map_or_default(Membership::to_bytes),
         };
         let trailer = Encoder::collect(|to| to.bytes(&self.library).bytes(origin).seal());
         let header = Encoder::collect(|to| {

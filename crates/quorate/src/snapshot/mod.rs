@@ -223,7 +223,7 @@ impl SnapshotStore {
 
     /// The last entry in the newest snapshot.
     pub(crate) fn applied(&self) -> EntryId {
-        self.newest.load().as_ref().map(|file| file.head.applied).unwrap_or_default()
+        self.newest.load().as_ref().map_or_default(|file| file.head.applied)
     }
 
     pub(crate) fn state_bytes(&self) -> u64 {

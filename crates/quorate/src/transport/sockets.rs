@@ -50,7 +50,7 @@ impl Peers for Sockets {
     }
 
     fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
-        self.transport.read().as_ref().map(|it| it.send_all(messages)).unwrap_or_default()
+        self.transport.read().as_ref().map_or_default(|it| it.send_all(messages))
     }
 
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {

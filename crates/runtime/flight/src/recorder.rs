@@ -186,7 +186,7 @@ impl Recorder {
             digest: Digest::default(),
         });
         if self.segments.len() > SEGMENTS_MAX {
-            self.spare = self.segments.pop_front().map(|oldest| oldest.body).unwrap_or_default();
+            self.spare = self.segments.pop_front().map_or_default(|oldest| oldest.body);
         }
         true
     }

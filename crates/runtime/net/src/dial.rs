@@ -131,7 +131,7 @@ pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: L
 
 /// Warns once per reason each time a peer is lost. Repeats are logged at debug level.
 fn complain(error: &DialError, node: NodeId, address: &str, lane: Lane, told: &mut Vec<String>) {
-    let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
+    let cause = std::error::Error::source(error).map_or_default(ToString::to_string);
     let reason = format!("{error}: {cause}");
     if told.contains(&reason) || told.len() >= REASONS_TOLD_MAX {
         debug!(peer = %format_args!("{:x}", node.0), address, %lane, %error, cause, "no connection to peer");

@@ -68,7 +68,7 @@ pub fn header<'a>(
     let checksum = body.fold(0, crc32c::crc32c_append);
     let fields = [length, length_checksum(length), checksum];
     let mut header = [0; HEADER_BYTES];
-    for (place, field) in header.chunks_exact_mut(4).zip(fields) {
+    for (place, field) in header.as_chunks_mut::<4>().0.iter_mut().zip(fields) {
         place.copy_from_slice(&field.to_le_bytes());
     }
     Some(header)

@@ -134,7 +134,7 @@ impl Binding {
         if fits {
             return Ok(());
         }
-        let id = self.id.map(|id| format!(" ({id:x})")).unwrap_or_default();
+        let id = self.id.map_or_default(|id| format!(" ({id:x})"));
         let holder = format!("{} {:?}{id}", self.role, self.name);
         Err(BindingError::OtherHolder { holder, claimed })
     }

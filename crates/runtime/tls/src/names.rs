@@ -70,7 +70,7 @@ fn check_hosts(
             if address == Some(remote) {
                 return Ok(());
             }
-            known.push(address.map(|it| it.to_string()).unwrap_or_default());
+            known.push(address.map_or_default(|it| it.to_string()));
         } else if let GeneralName::DNSName(host) = name {
             if host.starts_with("*.") {
                 return Ok(());

@@ -108,7 +108,7 @@ pub fn explore(bound: ExplorerBound, mutant: Option<bft::Mutant>) -> Result<Expl
 
 /// The number of rounds that a chain spans.
 fn span(chain: Chain) -> u32 {
-    (Chain::BITS - chain.leading_zeros()).div_ceil(2)
+    chain.bit_width().div_ceil(2)
 }
 
 /// The part of a chain in its first `slots` rounds.

@@ -117,7 +117,7 @@ fn keys_are_set_aside_a_message_at_a_time_and_within_the_backlog() {
     sync_repeatedly(&mut site, &mut wiped);
     wiped.apply(1, revoke("p/", true));
     while wiped.apply(1, SiteChange::Recover(about("", "a"))).done > 0 {}
-    assert!(keys(&wiped) == before);
+    assert_eq!(keys(&wiped), before);
 }
 
 #[test]

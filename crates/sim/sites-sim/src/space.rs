@@ -350,7 +350,7 @@ fn large_prefixes_stop_neither_small_ones_nor_the_sites_own_puts() {
             cache.site.change(KeyWrite::put(format!("p/{}", step / 8), own), 1).unwrap();
             assert!(cache.quota().used_bytes <= cache.quota_bytes, "{seed}: own puts fail");
             cache.exchange(random.one_of([100, 2_000]));
-            let failure = cache.room.failure().map(|it| it.text).unwrap_or_default();
+            let failure = cache.room.failure().map_or_default(|it| it.text);
             assert!(SMALL.iter().all(|it| !failure.contains(it)), "{seed}: {failure}");
         }
         (0..200).for_each(|_| _ = cache.exchange(500));

@@ -84,7 +84,7 @@ impl Case for StorePlan {
 
     fn command(&self) -> String {
         let Self { seed, scenario, config, .. } = self;
-        let mutant = config.bug.map(|bug| format!(" --mutant {bug:?}")).unwrap_or_default();
+        let mutant = config.bug.map_or_default(|bug| format!(" --mutant {bug:?}"));
         format!("quorate-store-sim trace --seed {seed} --scenario {scenario:?}{mutant}")
     }
 }

@@ -105,7 +105,7 @@ impl Links {
     pub fn takes_damage(&self, from: Option<usize>, to: Option<usize>) -> bool {
         let (Some(from), Some(to)) = (from, to) else { return false };
         let left = &self.damages[from * self.members + to];
-        left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// To be told when a rule changes.

@@ -102,7 +102,7 @@ fn memory_and_files_are_bounded_if_no_job_runs() {
     }
     assert_eq!(load.jobs.len(), LsmConfig::tiny().compactions_max);
     assert!(pressures.into_iter().eq(0..=10));
-    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+    assert_eq!(content(&*load.engine.view().unwrap()).unwrap(), load.model);
     load.jobs.clear();
     load.commit(Durability::Durable).unwrap();
     compact_until_idle(&mut load.engine);

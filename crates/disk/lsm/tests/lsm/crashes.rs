@@ -105,7 +105,7 @@ fn parts_leave_memory_and_their_replaced_files_go_with_the_next_flush() {
     compact_until_idle(&mut load.engine);
     assert_eq!(table_bytes(&vfs), load.engine.size_bytes().unwrap().total);
     let crashed = vfs.crashed_copy(CrashStyle::Scatter, 1);
-    assert!(content(&*open(&crashed).unwrap().view().unwrap()).unwrap() == load.model);
+    assert_eq!(content(&*open(&crashed).unwrap().view().unwrap()).unwrap(), load.model);
 }
 
 /// Cuts the power at each call of `script` in turn. Returns the disk of a run without a cut.
@@ -156,7 +156,7 @@ fn a_failed_flush_is_final_and_its_writes_stay_readable() {
     assert!(matches!(load.engine.end_flush(), Err(Error::Io { .. })));
     assert!(load.engine.commit(Batch::new(), Durability::Relaxed).is_err());
     assert!(load.engine.next_compaction().is_err());
-    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+    assert_eq!(content(&*load.engine.view().unwrap()).unwrap(), load.model);
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
         }
         engine.replace(&damaged, writer.finish().unwrap(), Batch::new()).unwrap();
         assert_eq!(engine.damaged(), []);
-        assert!(content(&*engine.view().unwrap()).unwrap() == model);
+        assert_eq!(content(&*engine.view().unwrap()).unwrap(), model);
     }
     assert!(noticed > flips / 2, "{noticed}");
 }

@@ -59,14 +59,14 @@ fn assert_opens_and_goes_on(version: &str) {
     let (vfs, model) = fixture(version);
     let mut load = Workload::new(open(&vfs).unwrap(), 1);
     let view = load.engine.view().unwrap();
-    assert!(content(&*view).unwrap() == model);
+    assert_eq!(content(&*view).unwrap(), model);
     for ((table, key), value) in &model {
         assert_eq!(view.get(*table, key).unwrap().unwrap(), value);
     }
     load.model = model;
     (0..5).for_each(|_| load.commit(Durability::Durable).unwrap());
     compact_until_idle(&mut load.engine);
-    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+    assert_eq!(content(&*load.engine.view().unwrap()).unwrap(), load.model);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn the_offline_reader_writes_nothing() {
     let files = vfs.files();
     let reader = Lsm::inspect(Arc::new(vfs.clone()), dir(), LsmConfig::default()).unwrap();
     assert_eq!((reader.tables(), reader.damaged()), (vec![DATA, TABLES[2]], vec![]));
-    assert!(content(&*reader.view()).unwrap() == model);
+    assert_eq!(content(&*reader.view()).unwrap(), model);
     drop(reader);
     let counts = vfs.counts();
     assert_eq!((counts.writes, counts.syncs, counts.dir_syncs, vfs.files()), (0, 0, 0, files));

@@ -78,7 +78,7 @@ fn the_largest_keys_and_values_match_the_model_in_format_2() {
     };
     assert!(longest(|it| it.0.len()) > Some(1 << 20) && longest(|it| it.1.len()) > Some(1 << 20));
     assert!(has_base(&vfs) && load.engine.is_format_upgraded());
-    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+    assert_eq!(content(&*load.engine.view().unwrap()).unwrap(), load.model);
 }
 
 /// Zeroes also reach the highest ratio of compression, which a reader checks.

@@ -44,7 +44,7 @@ fn large_values_among_small_ones_give_their_space_back() {
         }
         compact_until_idle(&mut engine);
         assert!(table_bytes(&vfs) < 170_000, "{}", table_bytes(&vfs));
-        assert!(content(&*engine.view().unwrap()).unwrap() == expected);
+        assert_eq!(content(&*engine.view().unwrap()).unwrap(), expected);
     }
 }
 
@@ -103,7 +103,7 @@ fn the_largest_keys_stay_out_of_the_manifest() {
         drop(engine);
         vfs.crash(CrashStyle::Scatter, 1);
         let view = open().view().unwrap();
-        assert!(content(&*view).unwrap() == model);
+        assert_eq!(content(&*view).unwrap(), model);
         assert!(
             model.iter().all(|((_, key), value)| view.get(DATA, key).unwrap().unwrap() == value)
         );
@@ -121,7 +121,7 @@ fn format_2_compresses_and_a_full_compaction_converts() {
     engine.begin_full_compaction();
     compact_until_idle(&mut engine);
     assert!(table_bytes(&vfs) < before / 3, "{} of {before}", table_bytes(&vfs));
-    assert!(content(&*engine.view().unwrap()).unwrap() == expected);
+    assert_eq!(content(&*engine.view().unwrap()).unwrap(), expected);
 }
 
 #[test]

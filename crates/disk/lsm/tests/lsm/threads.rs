@@ -140,10 +140,10 @@ fn jobs_and_readers_run_freely_beside_the_writer() {
             if step % 50 == 0 {
                 let view = load.engine.view().unwrap();
                 let model = load.model.clone();
-                scope.spawn(move || assert!(content(&*view).unwrap() == model));
+                scope.spawn(move || assert_eq!(content(&*view).unwrap(), model));
             }
         }
     });
     compact_until_idle(&mut load.engine);
-    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+    assert_eq!(content(&*load.engine.view().unwrap()).unwrap(), load.model);
 }

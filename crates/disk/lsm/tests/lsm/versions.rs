@@ -223,8 +223,8 @@ fn stored_newest_entries_are_read() {
     let engine = open(&vfs, LsmConfig::default());
     let view = engine.view().unwrap();
     let firsts: Vec<_> = (0..1_000).map(|stem| (key(stem, 10), true)).collect();
-    assert!(newest(&*view, 10, false) == (firsts.clone(), 1_000));
-    assert!(newest(&*view, 10, true) == (firsts, 4_000));
+    assert_eq!(newest(&*view, 10, false), (firsts.clone(), 1_000));
+    assert_eq!(newest(&*view, 10, true), (firsts, 4_000));
 }
 
 #[test]

@@ -13,8 +13,6 @@ use std::{
     },
 };
 
-use redb::StorageBackend;
-
 use super::{
     fault::Report,
     header::{Header, NAME, PAYLOAD_BYTES, VERSION, VERSION_UNSALTED},
@@ -485,12 +483,13 @@ fn read_header(file: &dyn VfsFile, report: &Report) -> io::Result<Header> {
     Ok(header)
 }
 
-impl StorageBackend for BlockFile {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.head().header.length)
+/// The operations of [redb's backend](super::SharedBlocks).
+impl BlockFile {
+    pub(crate) fn len(&self) -> u64 {
+        self.head().header.length
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match self.check_access(offset, out.len())? {
             Access::Head(start) => {
                 let head = self.head();
@@ -502,7 +501,7 @@ impl StorageBackend for BlockFile {
         }
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    pub(crate) fn set_len(&self, len: u64) -> io::Result<()> {
         if len > LENGTH_BYTES_MAX {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -523,11 +522,11 @@ impl StorageBackend for BlockFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    pub(crate) fn sync_data(&self) -> io::Result<()> {
         self.sync_with(&mut self.sizes())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         match self.check_access(offset, data.len())? {
             Access::Head(start) => {
                 let mut head = self.head();
@@ -542,7 +541,7 @@ impl StorageBackend for BlockFile {
 
     /// Syncs once more so that both header slots agree. A cleanly closed file thus has four copies
     /// of its header.
-    fn close(&self) -> io::Result<()> {
+    pub(crate) fn close(&self) -> io::Result<()> {
         if self.dead.load(Ordering::Acquire) {
             return Ok(());
         }

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use proptest::prelude::*;
 use quorate_test_support::cases;
-use redb::StorageBackend;
 
 use super::{
     BlockFile, Report, Start,
@@ -58,7 +57,7 @@ fn blocks_come_back_across_groups_and_a_reopening() {
     let mut head = [0; 9];
     file.read(0, &mut head).unwrap();
     assert_eq!(&head, b"\0\0\0header");
-    assert_eq!(file.len().unwrap(), 3 * SUMS_PER_GROUP * BLOCK);
+    assert_eq!(file.len(), 3 * SUMS_PER_GROUP * BLOCK);
 }
 
 #[test]
@@ -101,7 +100,7 @@ fn a_shorter_length_is_durable_before_the_file_is_cut() {
     file.set_len(20 * BLOCK).unwrap();
     for style in CrashStyle::ALL {
         let after = open(&vfs.crashed_copy(style, 2), Start::Existing).unwrap();
-        assert_eq!(after.len().unwrap(), 50 * BLOCK);
+        assert_eq!(after.len(), 50 * BLOCK);
         assert_eq!(read(&after, 40).unwrap(), 4);
     }
 }
@@ -376,7 +375,7 @@ impl Tenant {
         self.file = open(&self.vfs, Start::Existing).unwrap();
         let mut header = [0; 1];
         self.file.read(3999, &mut header).unwrap();
-        let length = self.file.len().unwrap() / BLOCK;
+        let length = self.file.len() / BLOCK;
         let same = |known: &Known| (known.length, known.header) == (length, header[0]);
         assert!(same(&self.durable) || same(&self.now), "{length} {header:?}");
         let mut found = Known { length, header: header[0], blocks: BTreeMap::new() };

@@ -127,7 +127,7 @@ impl StateFile {
 /// few to check.
 fn writes_in_one_gap(table: &OpenTable<'_>, writes: &[Write<'_>]) -> Result<usize, redb::Error> {
     let Some([(first, _), ..]) = writes.first_chunk::<STRETCH_WRITES>() else { return Ok(0) };
-    let next = table.range::<&[u8]>(*first..)?.next().transpose()?;
+    let next = table.range(*first..)?.next().transpose()?;
     let mut bytes = 0;
     let fitting = writes.iter().take_while(|write| {
         bytes += pair_bytes(write);

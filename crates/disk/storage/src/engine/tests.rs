@@ -369,7 +369,7 @@ fn unreadable_sector_is_damage_or_harmless() {
         let disk = Arc::new(BadSectorVfs::new(copy, &path(), part * size_bytes / 16));
         let opened = RedbEngine::open(disk, Path::new("/d"), SMALL);
         match opened.and_then(|engine| all(&*engine.view()?)) {
-            Ok(found) => assert!(found == state),
+            Ok(found) => assert_eq!(found, state),
             Err(Error::Corrupt { what, .. }) => noticed += usize::from(what == UNREADABLE_SECTOR),
             Err(other) => panic!("{other}"),
         }

@@ -12,7 +12,7 @@ use quorate_engine::{
     is_empty_range,
 };
 use quorate_vfs::disk_wait;
-use redb::{ReadOnlyTable, ReadTransaction, TableDefinition, TableError};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, TableDefinition, TableError};
 
 use super::error::translate;
 use crate::blocks::Report;
@@ -154,7 +154,7 @@ impl View for FileView {
         let Some(pairs) = self.table(table)?.filter(|_| !is_empty_range(range)) else {
             return Ok(());
         };
-        let mut found = pairs.range::<&[u8]>(range).map_err(|error| self.fail(error))?;
+        let mut found = pairs.range(range).map_err(|error| self.fail(error))?;
         loop {
             let Some(pair) = direction.next(&mut found) else {
                 return Ok(());

@@ -99,7 +99,8 @@ impl Marks {
         let size = usize::try_from(size).unwrap_or(usize::MAX).min(MARKS * MARK_BYTES);
         let mut ring = vec![0; size];
         file.read_exact_at(&mut ring, 0).map_err(|e| error::io(&path, "read", e))?;
-        let marks = ring.chunks_exact(MARK_BYTES).filter_map(|bytes| Mark::decode(bytes).ok());
+        let marks =
+            ring.as_chunks::<MARK_BYTES>().0.iter().filter_map(|bytes| Mark::decode(bytes).ok());
         let newest = marks.max_by_key(|mark| (mark.opening, mark.batch));
         let is_blank = ring.iter().all(|byte| *byte == 0);
         Ok((Self { file, path }, Marked { newest, is_blank }))

@@ -212,7 +212,7 @@ impl From<ReadError> for ServerError {
             ReadError::Request(request) => Self::Request(request),
             ReadError::Store(store) if store.is_damage() => {
                 let cause = std::error::Error::source(&store);
-                Self::Damaged(cause.map(ToString::to_string).unwrap_or_default())
+                Self::Damaged(cause.map_or_default(ToString::to_string))
             }
             ReadError::Store(store) => Self::Internal(store.to_string()),
             _ => Self::Internal(error.to_string()),

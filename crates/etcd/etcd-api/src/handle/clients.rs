@@ -126,11 +126,11 @@ fn client(activity: &ClientActivity, watches: &ClientWatches) -> Client {
     let first = activity.first_request();
     Client {
         id: activity.id,
-        address: activity.remote.map(|remote| remote.to_string()).unwrap_or_default(),
+        address: activity.remote.map_or_default(|remote| remote.to_string()),
         user: record.user.into(),
         common_name: activity.common_name.to_string(),
         api: first.map_or("", api).to_owned(),
-        user_agent: first.map(|first| first.user_agent.to_string()).unwrap_or_default(),
+        user_agent: first.map_or_default(|first| first.user_agent.to_string()),
         opened_ms: unix_ms(activity.opened_at),
         closed_ms: record.closed_at.map_or(0, unix_ms),
         calls: activity.calls(),

@@ -133,7 +133,7 @@ pub(crate) fn call<'a>(
 
 /// The text of the error with which a call is refused; empty if it is served.
 pub(crate) async fn error_of(call: Call<'_>) -> String {
-    call.await.err().map(|status| status.message().to_owned()).unwrap_or_default()
+    call.await.err().map_or_default(|status| status.message().to_owned())
 }
 
 /// A runtime with one thread for blocking work, which [`occupy_blocking_thread`] can take.

@@ -312,7 +312,7 @@ fn streamed_range_moves_to_a_reader_without_losing_a_pair() {
             all = RangeResponse { kvs: [all.kvs, chunk.kvs].concat(), ..chunk };
         }
         assert_eq!((all.count, all.more), (expected.count, expected.more));
-        assert!(all.kvs == expected.kvs);
+        assert_eq!(all.kvs, expected.kvs);
     }
     assert_idle(&front);
 }
@@ -342,7 +342,7 @@ fn watch_reads_history_and_previous_values_on_a_reader() {
         events.extend(disk.until(&mut next));
     }
     let pairs: Vec<_> = events.into_iter().map(|event| event.kv.unwrap()).collect();
-    assert!(pairs == server.reader().range(&list("mixed")).unwrap().kvs);
+    assert_eq!(pairs, server.reader().range(&list("mixed")).unwrap().kvs);
 
     // It catches up with the rest of history, and is then in step.
     for _ in 0..100 {
@@ -402,7 +402,7 @@ async fn server_reads_the_disk_on_other_threads_than_it_serves_on() {
         assert!(
             !reads.is_empty() && !reads.iter().any(|(thread, _)| home.server.serves_on(*thread))
         );
-        assert!(answer.kvs == home.server.reader().range(&request).unwrap().kvs);
+        assert_eq!(answer.kvs, home.server.reader().range(&request).unwrap().kvs);
     }
 }
 

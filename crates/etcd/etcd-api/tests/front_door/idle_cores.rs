@@ -107,7 +107,7 @@ fn warm_list_on_a_reader_starts_over_in_the_cold_lane_before_it_reads_the_disk()
         assert!(disk.reads() == 0 || load(&front, "answer_bytes").used == 0);
         poll(&mut asked)
     });
-    assert!(answer.unwrap().kvs == server.reader().range(&list("mixed")).unwrap().kvs);
+    assert_eq!(answer.unwrap().kvs, server.reader().range(&list("mixed")).unwrap().kvs);
     drop(other);
     assert_idle(&front);
 }

@@ -107,8 +107,8 @@ impl Database {
         };
         match read().during(|| format!("read {}", path.display()))? {
             Some((said, found)) if said != found => {
-                let expected = format!("{said:x}");
-                let found = format!("{found:x}");
+                let expected = format!("{:x}", bytes::Bytes::from_owner(said));
+                let found = format!("{:x}", bytes::Bytes::from_owner(found));
                 Err(Error::HashDiffers { path: path.to_owned(), expected, found })
             }
             hashes => Ok(hashes.is_some()),

@@ -53,7 +53,7 @@ impl AuthStore {
         let held = || self.grants_of(user);
         let count: usize = held().map(|it| it.readable.count() + it.writable.count()).sum();
         let fits = |spans: usize| Some(spans + count).filter(|sum| *sum <= MERGED_SPANS_MAX);
-        self.merged.spans.fetch_update(Relaxed, Relaxed, fits).ok()?;
+        self.merged.spans.try_update(Relaxed, Relaxed, fits).ok()?;
         Some(Grants {
             readable: Spans::union(held().map(|it| &it.readable)),
             writable: Spans::union(held().map(|it| &it.writable)),

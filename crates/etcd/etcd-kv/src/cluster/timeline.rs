@@ -102,11 +102,11 @@ struct StoredTimeline {
 impl Timeline {
     /// The timeline that a restore of a backup of `parent` begins, if it knows of no other.
     pub fn after(parent: Option<&Self>) -> Self {
-        let last = parent.map(|it| it.id).unwrap_or_default();
+        let last = parent.map_or_default(|it| it.id);
         Self {
             id: TimelineId { number: last.number.saturating_add(1), nonce: 0, ..last },
             parent: parent.map(|it| it.id),
-            token: parent.map(|it| it.token.clone()).unwrap_or_default(),
+            token: parent.map_or_default(|it| it.token.clone()),
             ..Self::default()
         }
     }

@@ -87,7 +87,7 @@ impl Writer {
 
     #[cold]
     fn commit_journaled(&mut self, batch: &mut Batch, durability: Durability) -> Result<(), Error> {
-        let writes = self.journal.as_ref().map(|it| it.select(batch)).unwrap_or_default();
+        let writes = self.journal.as_ref().map_or_default(|it| it.select(batch));
         self.engine.commit_replacing(batch, &self.replaced, durability)?;
         self.journal = self.journal.take().and_then(|journal| journal.with(writes));
         Ok(())

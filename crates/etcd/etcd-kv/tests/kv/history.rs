@@ -109,7 +109,7 @@ fn carried_predecessor_is_the_pair_that_a_search_finds() {
                 assert_eq!(place.is_some(), change.version != 1);
                 let searched = reader.key_before(&change.key, revision.revision).unwrap();
                 assert_eq!(searched.is_some(), place.is_some() && revision.revision > compacted);
-                assert!(reader.previous(change, place).unwrap() == searched);
+                assert_eq!(reader.previous(change, place).unwrap(), searched);
             }
         }
     }

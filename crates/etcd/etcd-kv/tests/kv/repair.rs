@@ -393,7 +393,7 @@ fn revocation_that_fails_between_its_parts_stays_unseen() {
     let request = own.request();
     assert!(!own.apply(&log, 62) && own.store.needs_snapshot());
     own.store.end_file_compaction().unwrap();
-    assert!(own.rows(Table("rev")) == history);
+    assert_eq!(own.rows(Table("rev")), history);
     let page = Replica::at(&log, 61).store.reader().rows(&request).unwrap();
     assert_eq!(own.store.patch(&request, &page, 0).unwrap(), Patched::Outdated);
 }

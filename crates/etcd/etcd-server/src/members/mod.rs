@@ -64,7 +64,7 @@ pub(crate) fn list(shared: &Shared) -> Vec<Member> {
         let first = shared.host.identity.members.get(&id);
         let has_urls = !peer_urls.is_empty();
         let said = attributes.unwrap_or_default();
-        let first_name = || first.map(|first| first.name.clone()).unwrap_or_default();
+        let first_name = || first.map_or_default(|first| first.name.clone());
         Member {
             id: id.0,
             name: if said.name.is_empty() { first_name() } else { said.name },

@@ -98,7 +98,7 @@ pub(crate) fn response(found: Inspection, build: String) -> RaftResponse {
         voters: found.voters.into_iter().map(|voter| voter.0).collect(),
         voters_since: found.voters_since.0,
         awaiting_vote: Vec::new(),
-        broken: found.broken.map(|broken| broken.0.to_owned()).unwrap_or_default(),
+        broken: found.broken.map_or_default(|broken| broken.0.to_owned()),
     }
 }
 

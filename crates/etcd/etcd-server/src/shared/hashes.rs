@@ -65,7 +65,7 @@ impl CompactionHashes {
 
 /// Whether the compaction that was just applied is to be hashed. To be called once for it.
 pub(crate) fn is_wanted(shared: &Shared) -> bool {
-    shared.hashes.requested.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+    shared.hashes.requested.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
         || !shared.config.corruption_checks.compaction_interval.is_zero()
         || shared.state.sizes.live.load(Relaxed) <= ALWAYS_HASHED_BYTES_MAX
 }

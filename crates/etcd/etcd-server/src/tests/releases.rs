@@ -190,7 +190,7 @@ fn a_migration_needs_the_first_flags_and_all_files() {
     let before = contents(&disk);
     let refused = start(&disk, other.clone()).unwrap_err();
     assert!(refused.to_string().contains("of the last start"), "{refused:#}");
-    assert!(contents(&disk) == before);
+    assert_eq!(contents(&disk), before);
 
     let without_state = disk.crashed_copy(CrashStyle::KeepAll, 0);
     without_state.remove(&config().data_dir.join("state/state")).unwrap();

@@ -36,8 +36,9 @@ pub enum EvidenceError {
 }
 
 pub(crate) fn encode(prefix: &[u8], value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = prefix.to_vec();
     // Writing plain values into a vector cannot fail.
-    postcard::to_extend(value, prefix.to_vec()).unwrap_or_default()
+    if postcard::to_extend(value, &mut bytes).is_ok() { bytes } else { Vec::new() }
 }
 
 /// Decodes all of `bytes`, which must begin with `prefix`.

@@ -56,7 +56,7 @@ pub(crate) async fn run(session: &Session, verb: ForecastVerb) -> Result<(), Cli
         (parse(figure("load").split(','))?, figure("next hour").to_owned())
     };
     let tests = quorate_advice::lstm::backtest_all(&series, BAND_DAYS);
-    let origins = tests.first().map(Backtest::origins).unwrap_or_default();
+    let origins = tests.first().map_or_default(Backtest::origins);
     let chosen = Backtest::choose(&tests, origins.clone()).ok_or_else(|| {
         anyhow!("a back-test needs {HOURS_LEAST} hours of load, and there are {}", series.len())
     })?;

@@ -190,7 +190,7 @@ impl Family for PlacementFamily {
     }
 
     fn tick(&mut self, cx: &mut FamilyContext<'_>) {
-        let links = cx.cluster.own().map(|own| own.links.as_slice()).unwrap_or_default();
+        let links = cx.cluster.own().map_or_default(|own| own.links.as_slice());
         let measured = || links.iter().filter(|link| link.is_connected && link.round_trip > 0.0);
         self.links.retain(|peer, _| measured().any(|link| link.peer == *peer));
         for link in measured() {
@@ -242,7 +242,7 @@ impl Family for PlacementFamily {
     }
 
     fn share(&self, _now_ms: u64) -> Vec<u8> {
-        postcard::to_allocvec(&self.told()).unwrap_or_default()
+        postcard::to_vec(&self.told()).unwrap_or_default()
     }
 }
 
@@ -265,7 +265,7 @@ mod tests {
             let told = Told { preference, links: peers().map(|it| (it, (0.05, None))).collect() };
             let vitals = cluster.vitals_mut(id);
             vitals.links = peers().map(|peer| link(peer, 0.05, 0.0)).collect();
-            vitals.shared.insert("placement".to_owned(), postcard::to_allocvec(&told).unwrap());
+            vitals.shared.insert("placement".to_owned(), postcard::to_vec(&told).unwrap());
             vitals.sample.set(Series::Reads, 0.0);
             vitals.sample.set(Series::Writes, if id == 2 { 20.0 } else { 0.0 });
         }

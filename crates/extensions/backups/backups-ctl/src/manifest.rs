@@ -4,7 +4,7 @@
 
 use std::{
     fs::{self, DirBuilder, File},
-    io::{self, Read, Write},
+    io::{self, BufRead, BufReader, Read, Write},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
@@ -54,15 +54,32 @@ struct PartFile {
     sha256: String,
 }
 
+/// Adds the content of `file` to `hash`, and returns its size.
+fn hash_all(file: File, hash: &mut Sha256) -> io::Result<u64> {
+    let mut reader = BufReader::new(file);
+    let mut size_bytes = 0;
+    loop {
+        let piece = reader.fill_buf()?;
+        let length = piece.len();
+        if length == 0 {
+            return Ok(size_bytes);
+        }
+        hash.update(piece);
+        size_bytes += length as u64;
+        reader.consume(length);
+    }
+}
+
 impl PartFile {
     fn of(part: BackupPart, path: &Path) -> Result<Self> {
         let progress =
             ProgressReporter::begin("hash backup", ProgressUnit::Bytes, files::size_bytes(path));
         let mut hash = Sha256::new();
-        let size_bytes = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hash));
+        let size_bytes = File::open(path).and_then(|file| hash_all(file, &mut hash));
         let size_bytes =
             progress.end(size_bytes).with_context(|| format!("read {}", path.display()))?;
-        Ok(Self { part, size_bytes, sha256: format!("{:x}", hash.finalize()) })
+        let sha256 = format!("{:x}", bytes::Bytes::from_owner(hash.finalize()));
+        Ok(Self { part, size_bytes, sha256 })
     }
 }
 

@@ -94,7 +94,7 @@ impl RegionSettings {
     }
 
     fn checksum(&self) -> Result<String> {
-        Ok(format!("{:x}", Sha256::digest(self.to_json()?)))
+        Ok(format!("{:x}", bytes::Bytes::from_owner(Sha256::digest(self.to_json()?))))
     }
 
     /// Writes and syncs the file at `path`.

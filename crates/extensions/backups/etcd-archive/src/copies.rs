@@ -172,7 +172,7 @@ pub fn encrypted_of(
             }
     };
     let history = newest_known(histories(target)?, |name| {
-        let theirs = HistoryRecord::read(target, name)?.map(|it| it.label()).unwrap_or_default();
+        let theirs = HistoryRecord::read(target, name)?.map_or_default(|it| it.label());
         if !is_own(name, &theirs, timeline_of(target, name)?.as_ref()) {
             return Ok(None);
         }

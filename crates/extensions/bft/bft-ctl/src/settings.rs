@@ -71,7 +71,7 @@ impl Survey {
         let names = |report: &ProcessHealth| -> BTreeMap<_, _> {
             report.members.iter().map(|it| (it.id, shown_text(it.name.as_bytes()))).collect()
         };
-        most_common(self.reports().map(names)).map(|it| it.0).unwrap_or_default()
+        most_common(self.reports().map(names)).map_or_default(|it| it.0)
     }
 
     /// The ids of the members that report `value` as their stored one.
@@ -152,7 +152,7 @@ pub(crate) async fn change(
     }
     let (value, quota) = if flag == StorageFlag::Quota {
         let bytes = wanted_quota(&survey, text, liars, is_forced).await?;
-        (text.map(|_| bytes.to_string()).unwrap_or_default(), Some(bytes))
+        (text.map_or_default(|_| bytes.to_string()), Some(bytes))
     } else {
         (wanted_compaction(&survey, flag, text, is_forced)?, None)
     };

@@ -98,7 +98,7 @@ impl Tree {
     pub(crate) fn chain_above(&self, height: u64) -> impl Iterator<Item = &Held> {
         let certified = self.open.values().filter(|held| held.cert.is_some());
         let tip = certified.max_by_key(|held| held.subject.round);
-        let open = tip.map(|tip| self.path(&tip.subject.hash)).unwrap_or_default();
+        let open = tip.map_or_default(|tip| self.path(&tip.subject.hash));
         let start = self.committed.partition_point(|held| held.subject.height <= height);
         let open = open.into_iter().filter(move |held| held.subject.height > height);
         self.committed.range(start..).chain(open)

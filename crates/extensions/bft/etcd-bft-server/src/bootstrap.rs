@@ -256,7 +256,7 @@ impl BftOrigin {
             genesis: self.record.genesis.clone(),
             checkpoint_blocks: self.genesis.checkpoint_blocks,
             started,
-            nonce: self.initial_member().map(|it| Listing::of(it).nonce).unwrap_or_default(),
+            nonce: self.initial_member().map_or_default(|it| Listing::of(it).nonce),
             restored: self.restored.clone(),
             epoch,
             members: members.iter().map(|member| member.id).collect(),

@@ -72,7 +72,7 @@ impl OwnSettings {
     pub(crate) fn get(&self, name: &str) -> Setting {
         self.agreed.get(name).cloned().unwrap_or_else(|| Setting {
             version: 0,
-            value: self.stored.get(name).map(|it| it.value.clone()).unwrap_or_default(),
+            value: self.stored.get(name).map_or_default(|it| it.value.clone()),
         })
     }
 

@@ -136,7 +136,7 @@ impl StoppedBftMember {
         for member in members() {
             let stored = member.directory.stored_revocations();
             let (revocations, is_whole) =
-                stored.map(|it| Revocations::salvage(&it, is_genuine)).unwrap_or_default();
+                stored.map_or_default(|it| Revocations::salvage(&it, is_genuine));
             protections.extend(revocations.protections());
             if !is_whole {
                 warnings.push(format!(

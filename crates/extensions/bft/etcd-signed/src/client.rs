@@ -441,7 +441,7 @@ fn follow_views(shared: Weak<Shared>) {
 }
 
 fn confirmed_body<M: Message + Default>(agreeing: &[Confirmation]) -> Result<M, Status> {
-    M::decode(agreeing.first().map(|it| it.body.clone()).unwrap_or_default()).map_err(internal)
+    M::decode(agreeing.first().map_or_default(|it| it.body.clone())).map_err(internal)
 }
 
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], Status> {

@@ -67,7 +67,7 @@ pub(crate) fn prefix(log: &[Entry], index: Index) -> &[Entry] {
 }
 
 pub(crate) fn last_id(log: &[Entry]) -> EntryId {
-    let term = log.last().map(|entry| entry.term).unwrap_or_default();
+    let term = log.last().map_or_default(|entry| entry.term);
     EntryId { term, index: Index(log.len() as u64) }
 }
 

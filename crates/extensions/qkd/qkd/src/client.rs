@@ -172,7 +172,7 @@ impl KmeClient {
             .uri(format!("{prefix}/api/v1/keys/{path}"))
             .header(header::HOST, authority)
             .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default())))?;
+            .body(Full::new(Bytes::from(body.map_or_default(Value::to_string))))?;
         let (head, body) = sender.send_request(request).await?.into_parts();
         Ok((head.status, Limited::new(body, KME_BODY_BYTES_MAX).collect().await?.to_bytes()))
     }

@@ -24,8 +24,9 @@ impl Record {
         facts.extend(self.retired_users.iter().map(|it| format!(",user:{}", escape(it))));
         facts.extend(self.retired_authorities.iter().map(|it| format!(",ca:{}", escape(it))));
         let facts = facts.concat();
-        let checksum = Sha256::digest(format!("{agreed}{facts}"));
-        format!("{}_{checksum:.12x}{facts}", self.change)
+        let digest = Sha256::digest(format!("{agreed}{facts}"));
+        let checksum = digest.iter().take(6).fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        format!("{}_{checksum:012x}{facts}", self.change)
     }
 
     /// Returns the lost record that `id` stands for, if this record undoes nothing of it. Its

@@ -77,7 +77,7 @@ impl Device {
                 Bound::Included(&page.request.key[..]),
                 last.map_or(Bound::Unbounded, Bound::Included),
             );
-            let old = keys.cache.range::<&[u8]>(span)?.map(|row| Ok(row?.0.value().to_vec()));
+            let old = keys.cache.range(span)?.map(|row| Ok(row?.0.value().to_vec()));
             for key in old.collect::<Result<Vec<_>, Error>>()? {
                 if keys.get(&key)?.waiting.is_none() {
                     keys.set(&key, &CachedKey::default())?;

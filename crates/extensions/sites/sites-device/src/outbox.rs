@@ -196,8 +196,7 @@ impl Device {
             Some(Response::ResponseRange(found)) => found
                 .kvs
                 .first()
-                .map(|it| String::from_utf8_lossy(&it.value).into_owned())
-                .unwrap_or_default(),
+                .map_or_default(|it| String::from_utf8_lossy(&it.value).into_owned()),
             _ => String::new(),
         };
         let through = state.marker.split('.').next().and_then(|seq| seq.parse().ok()).unwrap_or(0);

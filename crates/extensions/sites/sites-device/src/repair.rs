@@ -188,7 +188,7 @@ impl Remains {
         backend.write(0, image).ok()?;
         let database = Database::builder().create_with_backend(backend).ok()?;
         let view = database.begin_read().ok()?;
-        let row = view.open_table(STATE).ok()?.get(()).ok()??;
+        let row = view.open_table(STATE).ok()?.get_owned(()).ok()??;
         let state = State::decode(row.value()).ok()?;
         // Only a state of release 0.1.4 lacks a seal, and it has neither of the newer fields.
         let is_old =

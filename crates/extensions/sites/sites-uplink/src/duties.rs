@@ -123,7 +123,7 @@ impl SiteDriver {
             self.look(|view| (parent::status(view, now_ms), report::all(view)))?;
         let is_full = self.handle.reader().is_out_of_space();
         let observed = self.observed.lock();
-        status.link_error = observed.failure.clone().map(|it| it.text).unwrap_or_default();
+        status.link_error = observed.failure.clone().map_or_default(|it| it.text);
         let mut report = HealthReport::default();
         if self.parent.is_some() {
             health::examine_site(&status, observed.failure.as_ref(), &mut report);

@@ -66,7 +66,7 @@ impl SiteDriver {
                 found @ (Ok(_) | Err(ServerError::Request(RequestError::KeyNotFound))) => found,
                 Err(error) => return Err(error),
             };
-            let writes = evaluation.as_ref().map(|it| it.writes.clone()).unwrap_or_default();
+            let writes = evaluation.as_ref().map_or_default(|it| it.writes.clone());
             // The cache will hold them, so the site's quotas count as well as the parent's.
             if !fits_quotas(&reader, &writes)? {
                 return Err(RequestError::NoSpace.into());

@@ -134,7 +134,7 @@ pub struct SessionToken(BTreeMap<String, (i64, u64)>);
 impl SessionToken {
     /// Adds all that `view` shows.
     pub fn observe(&mut self, view: &dyn SiteView) {
-        let (name, seq) = site::link(view).map(|it| (it.name, it.last.seq)).unwrap_or_default();
+        let (name, seq) = site::link(view).map_or_default(|it| (it.name, it.last.seq));
         let seen = self.0.entry(name).or_default();
         *seen = (seen.0.max(view.revision()), seen.1.max(seq));
     }
@@ -217,7 +217,7 @@ impl ReadGate<'_> {
             Err(_) if !self.has_barrier => return Ok(ReadStep::Barrier),
             location => location?,
         };
-        let here = site::link(view).map(|link| link.name).unwrap_or_default();
+        let here = site::link(view).map_or_default(|link| link.name);
         let is_good_enough = match self.level {
             Consistency::Session => {
                 if self.session.0.get(&here).is_some_and(|seen| seen.0 > view.revision()) {

@@ -212,7 +212,7 @@ pub fn examine_parent(
 
     let subject = "the backlogs of sites";
     let age = |site: &SiteRecord| {
-        silent_ms(site).map(|ms| format!(", {} ago", span_text(ms / 1000))).unwrap_or_default()
+        silent_ms(site).map_or_default(|ms| format!(", {} ago", span_text(ms / 1000)))
     };
     let full = sites(&|site @ SiteRecord { backlog_bytes, backlog_bytes_max, .. }| {
         is_nearly_full(*backlog_bytes, *backlog_bytes_max)

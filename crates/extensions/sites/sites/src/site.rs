@@ -189,7 +189,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     let mut before = std::mem::take(&mut link.holdings);
     for offer in reply.offers.iter().filter(|_| !is_diverged) {
         let held = before.iter().position(|held| held.prefix == offer.prefix);
-        let mut held = held.map(|at| before.swap_remove(at)).unwrap_or_default();
+        let mut held = held.map_or_default(|at| before.swap_remove(at));
         if offer.restarts {
             // A cache that merely lags has put nothing into the stream since its last load.
             let lags = !offer.is_owned && held.id == offer.id;

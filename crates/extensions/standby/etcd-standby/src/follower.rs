@@ -167,7 +167,7 @@ impl Link {
             version: if was_heard { shortened(&self.version) } else { old.version.clone() },
             learner_id: if was_heard { self.learner_id } else { old.learner_id },
             fault: self.fault.as_ref().map_or(Fault::None, |it| it.fault).into(),
-            fault_text: self.fault.map(|it| shortened(&it.text)).unwrap_or_default(),
+            fault_text: self.fault.map_or_default(|it| shortened(&it.text)),
             peer_urls: if self.peer_urls.is_empty() {
                 old.peer_urls.clone()
             } else {

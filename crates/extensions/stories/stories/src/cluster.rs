@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     pub(crate) fn first_endpoint(&self) -> String {
-        self.plans.first().map(Plan::endpoint).unwrap_or_default()
+        self.plans.first().map_or_default(Plan::endpoint)
     }
 
     fn member(&self, name: &str) -> Result<(&Plan, &Client)> {

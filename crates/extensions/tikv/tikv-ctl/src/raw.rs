@@ -67,7 +67,7 @@ pub(crate) struct ScanArgs {
 impl ScanArgs {
     /// The range, whose empty end is no bound, and the limit.
     pub(crate) fn bounds(self) -> (Range<Bytes>, usize) {
-        let start = self.start.map(bytes).unwrap_or_default();
+        let start = self.start.map_or_default(bytes);
         let behind = || Some(prefix_end(&start)).filter(|end| self.prefix && *end != no_end());
         let end = self.end.map(bytes).or_else(behind).unwrap_or_default();
         (start..end, if self.limit == 0 { usize::MAX } else { self.limit })

@@ -4,6 +4,8 @@
 //! The order of fields and variants is part of the format. A new variant goes last; any other
 //! change needs a new format byte.
 
+use std::convert::Infallible;
+
 use serde::{Deserialize, Serialize};
 
 /// The format that is written, and the only one that is read.
@@ -43,9 +45,11 @@ struct Output(Vec<u8>);
 
 impl postcard::ser_flavors::Flavor for Output {
     type Output = Vec<u8>;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         // Most integers take one byte, which is not worth a call of `memcpy`.
         match bytes {
             [byte] => self.0.push(*byte),
@@ -55,12 +59,12 @@ impl postcard::ser_flavors::Flavor for Output {
     }
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.push(byte);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
+    fn finalize(self) -> Result<Vec<u8>, Infallible> {
         Ok(self.0)
     }
 }

@@ -179,7 +179,7 @@ fn lookup(reading: &mut Reading<'_>, cf: &str, key: &Bytes) -> Fallible<Option<L
 pub(crate) fn get(reading: &mut Reading<'_>, request: &RawGetRequest) -> Fallible<RawGetResponse> {
     let row = lookup(reading, &request.cf, &request.key)?;
     let not_found = row.is_none();
-    let value = row.map(|row| row.value).unwrap_or_default();
+    let value = row.map_or_default(|row| row.value);
     reading.budget.charge(value.len())?;
     Ok(RawGetResponse { value, not_found, ..Default::default() })
 }

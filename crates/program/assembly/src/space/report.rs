@@ -29,7 +29,7 @@ pub fn register(config: &ServerConfig, metrics: &Arc<Metrics>) {
 impl DiskReport {
     /// Adds each subsystem's usage and its remedy, the largest first.
     fn with_uses(&self, mut finding: HealthFinding) -> HealthFinding {
-        let all = self.metrics.upgrade().map(|it| it.subsystems.all()).unwrap_or_default();
+        let all = self.metrics.upgrade().map_or_default(|it| it.subsystems.all());
         let mut uses: Vec<_> = all.iter().filter_map(|it| Some((it.name(), it.space()?))).collect();
         uses.shared_sort_by_key(|(_, space)| std::cmp::Reverse(space.used_bytes));
         for (name, SpaceUse { used_bytes, remedy }) in uses {

@@ -24,5 +24,5 @@ pub fn suggestion(wrong: &str, known: impl Iterator<Item = String>) -> String {
     let rated = known.map(|word| (strsim::normalized_damerau_levenshtein(wrong, &word), word));
     let alike = rated.filter(|(likeness, _)| *likeness >= LIKENESS_MIN);
     let best = alike.max_by(|one, other| one.0.total_cmp(&other.0));
-    best.map(|(_, word)| format!("; did you mean {word}?")).unwrap_or_default()
+    best.map_or_default(|(_, word)| format!("; did you mean {word}?"))
 }

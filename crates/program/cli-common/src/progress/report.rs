@@ -99,8 +99,8 @@ impl Report {
         if !self.has_counts() {
             return when;
         }
-        let percent = self.share_of(100).map(|it| format!("{it:>3}%  ")).unwrap_or_default();
-        let of = self.total.map(|it| format!(" of {}", self.amount(it))).unwrap_or_default();
+        let percent = self.share_of(100).map_or_default(|it| format!("{it:>3}%  "));
+        let of = self.total.map_or_default(|it| format!(" of {}", self.amount(it)));
         let name = if let ProgressUnit::Items(name) = self.unit {
             format!(" {name}")
         } else {

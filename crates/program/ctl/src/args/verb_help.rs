@@ -33,7 +33,7 @@ fn hide(verb: Command, inherited: &[Arg]) -> Command {
         if let Some(long) = verb.get_after_long_help().map(|it| format!("{POINTER}\n\n{it}")) {
             verb = verb.after_long_help(long);
         }
-        let rest = verb.get_after_help().map(|it| format!("\n\n{it}")).unwrap_or_default();
+        let rest = verb.get_after_help().map_or_default(|it| format!("\n\n{it}"));
         verb = verb.after_help(format!("{POINTER}{rest}"));
     }
     hide_in_verbs(verb)

@@ -94,7 +94,7 @@ impl Probe {
             status,
             members: list.unwrap_or_default().members,
             links: network.unwrap_or_default().peers,
-            findings: health.map(|(process, _)| process.health.findings).unwrap_or_default(),
+            findings: health.map_or_default(|(process, _)| process.health.findings),
             build: page.label("quorate_build_info"),
             memory_bytes: page.count("process_resident_memory_bytes", ""),
             file_bytes: page.count("quorate_state_file_bytes", ""),

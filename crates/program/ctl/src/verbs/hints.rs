@@ -54,7 +54,7 @@ pub fn command_meant_by(word: &str, rest: &[OsString]) -> Option<String> {
     let grammar = super::grammar();
     let verb = grammar.find_subcommand(word)?;
     let nested = rest.first().and_then(|next| verb.find_subcommand(next));
-    let nested = nested.map(|it| format!(" {}", it.get_name())).unwrap_or_default();
+    let nested = nested.map_or_default(|it| format!(" {}", it.get_name()));
     Some(format!("ctl {}{nested}", verb.get_name()))
 }
 
@@ -68,7 +68,7 @@ pub(super) fn foreign_flag(verb: &str, error: &clap::Error) -> Option<String> {
 
 /// Describes a usage error: the parser's message, with a hint where one applies.
 pub(crate) fn explain(error: &clap::Error) -> String {
-    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let context = |kind| error.get(kind).map_or_default(ToString::to_string);
     let usage = context(ContextKind::Usage);
     let word = context(ContextKind::InvalidSubcommand);
     if error.kind() == ErrorKind::UnknownArgument && context(ContextKind::InvalidArg).contains(':')

@@ -47,7 +47,7 @@ impl Peers for PeerSockets {
         if let Some(inbox) = self.interceptor.get() {
             messages.retain(|(to, message)| !inbox.diverts_outgoing(*to, message));
         }
-        self.transport.get().map(|transport| transport.send_all(messages)).unwrap_or_default()
+        self.transport.get().map_or_default(|transport| transport.send_all(messages))
     }
 
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {

@@ -228,7 +228,7 @@ fn node(
             Node::Text(format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date()))
         }
         (Some(inner), _) => {
-            let schema = shape.map(Shape::inner).unwrap_or_default();
+            let schema = shape.map_or_default(Shape::inner);
             Node::Map(message(inner, schema, depth, budget)?)
         }
     })

@@ -268,7 +268,7 @@ fn initial_state_without_room_is_reported_and_saved_later() {
     cluster.until(|it| without_room(it) == 0);
     world.lock().has_source = false;
     cluster.start(1);
-    assert!(text(&mut cluster, 1, 7) == Some(imported()));
+    assert_eq!(text(&mut cluster, 1, 7), Some(imported()));
 }
 
 #[test]
@@ -309,5 +309,5 @@ fn new_replica_gets_the_last_good_snapshot_while_later_ones_fail() {
     let member = cluster.member(1);
     cluster.run(member.set_group_members(7, &[1, 2])).unwrap();
     cluster.run(member.group_moved(7)).unwrap();
-    assert!(text(&mut cluster, 2, 7) == Some([imported(), vec![1, 2]].concat()));
+    assert_eq!(text(&mut cluster, 2, 7), Some([imported(), vec![1, 2]].concat()));
 }

@@ -40,7 +40,7 @@ impl MembershipHistory {
     }
 
     pub(crate) fn newest(&self) -> Membership {
-        self.0.lock().back().map(|(_, membership)| membership.clone()).unwrap_or_default()
+        self.0.lock().back().map_or_default(|(_, membership)| membership.clone())
     }
 
     /// The membership of the state at `applied`; `None` if that is no longer remembered.

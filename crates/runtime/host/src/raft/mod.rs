@@ -246,7 +246,7 @@ impl RaftLoop {
     /// The number and the payload bytes of forwarded proposals that this group's leader has yet to
     /// append.
     pub fn forwarded(&self, group: GroupId) -> (usize, u64) {
-        self.node.progress(group).map(|progress| progress.forwarded).unwrap_or_default()
+        self.node.progress(group).map_or_default(|progress| progress.forwarded)
     }
 
     /// The number of pending linearizable reads.

@@ -191,7 +191,7 @@ impl HostBuilder {
 
     /// The entry after which the log of a group begins.
     pub fn log_base(&self, group: GroupId) -> EntryId {
-        self.logs.get(&group).map(GroupLog::base).unwrap_or_default()
+        self.logs.get(&group).map_or_default(GroupLog::base)
     }
 
     /// The membership of a group at the beginning of its log.
@@ -540,8 +540,8 @@ fn log_start(host: &Host, starts: &[GroupStart]) {
         data_dir = %config.data_dir.display(),
         groups = starts.len(),
         log_entries = system.map_or(0, |start| start.log.entries.len()),
-        last = %system.map(|start| start.log.last()).unwrap_or_default(),
-        applied = %system.map(|start| start.applied).unwrap_or_default(),
+        last = %system.map_or_default(|start| start.log.last()),
+        applied = %system.map_or_default(|start| start.applied),
         "starting"
     );
 }

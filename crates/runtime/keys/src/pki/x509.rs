@@ -186,6 +186,6 @@ fn host(host: &str) -> Result<SanType, PkiError> {
 /// The URI that binds a certificate to its holder (`docs/formats/signing.md`).
 fn binding(cluster: &str, applicant: &Applicant) -> String {
     let [cluster, name] = [cluster, &applicant.name].map(|it| utf8_percent_encode(it, ESCAPED));
-    let id = applicant.member_id.map(|id| format!(":{id:x}")).unwrap_or_default();
+    let id = applicant.member_id.map_or_default(|id| format!(":{id:x}"));
     format!("urn:quorate:{}:{cluster}:{name}{id}", applicant.role.name())
 }

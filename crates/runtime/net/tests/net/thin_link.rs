@@ -85,7 +85,7 @@ fn outlasts_the_idle_limit(speaks_http: bool, bytes: usize) {
     });
     assert!(one.transport.is_in_transit(TWO, sent.elapsed()));
     rate.store(FULL_SPEED, SeqCst);
-    assert!(two.message() == bulk(1, bytes));
+    assert_eq!(two.message(), bulk(1, bytes));
     wait_until("a pong confirms the frame", || !one.transport.is_in_transit(TWO, sent.elapsed()));
     wait_until("pings arrive again", || !two.transport.is_receiving(ONE));
 }

@@ -160,7 +160,7 @@ mod tests {
 
         fn change(&mut self, id: u64, to: Membership) {
             let view = self.node.view(GROUP);
-            let from = view.map(|view| view.membership.clone()).unwrap_or_default();
+            let from = view.map_or_default(|view| view.membership.clone());
             let change = Box::new(MembershipChange { from, to });
             self.tell(NodeEvent::ChangeMembership { group: GROUP, id, change });
         }

@@ -149,7 +149,7 @@ impl ConnectionOwner {
             self.has_valid_token.store(user.is_some(), Relaxed);
         }
         let Some(user) = user else { return };
-        let _ = self.user.fetch_update(Relaxed, Relaxed, |known| {
+        let _ = self.user.try_update(Relaxed, Relaxed, |known| {
             let is_same = known == 0 || Principal(known).identity() == user.identity();
             Some(if is_same { user.0 } else { Self::SEVERAL }).filter(|next| *next != known)
         });

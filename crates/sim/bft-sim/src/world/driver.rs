@@ -27,7 +27,7 @@ impl World {
         let mut out = Vec::new();
         let engine = bft::Engine::start(host.config.clone(), key, anchor, records, now, &mut out);
         let mut application: Application = application.unwrap_or_default();
-        let stored = application.server.take().map(|(_, stored)| stored).unwrap_or_default();
+        let stored = application.server.take().map_or_default(|(_, stored)| stored);
         let server = self.service.as_ref().map(|service| ServerProcess::start(service, stored));
         host.incarnation += 1;
         host.process = Some(Process {
@@ -186,7 +186,7 @@ impl World {
     }
 
     pub(super) fn sync(&mut self, index: usize) -> Result<(), String> {
-        let held = self.hosts.get_mut(index).map(Host::sync).unwrap_or_default();
+        let held = self.hosts.get_mut(index).map_or_default(Host::sync);
         let has_promised = !held.is_empty();
         held.into_iter().try_for_each(|(to, bytes)| self.send(index, to, bytes))?;
         // A crash right after a vote or timeout is the hardest test of its durability.

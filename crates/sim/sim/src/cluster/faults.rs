@@ -196,7 +196,7 @@ impl World {
 
     /// The number of the newest segment of this member's log.
     fn newest_segment(&self, member: usize) -> u64 {
-        let files = self.members.get(member).map(|one| one.disk.files()).unwrap_or_default();
+        let files = self.members.get(member).map_or_default(|one| one.disk.files());
         let number = |(path, _): &(PathBuf, u64)| {
             let name = path.file_name()?.to_str()?.strip_suffix(".wal")?;
             u64::from_str_radix(name, 16).ok()

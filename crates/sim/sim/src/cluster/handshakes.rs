@@ -81,7 +81,7 @@ impl World {
     /// Whether `member` would connect to `peer` now. The identity of a peer that is down is not
     /// checked.
     pub(super) fn would_dial(&mut self, member: usize, peer: usize) -> bool {
-        let id = self.members.get(peer).map(|one| one.id).unwrap_or_default();
+        let id = self.members.get(peer).map_or_default(|one| one.id);
         let running = self.members.get(member).and_then(|one| one.running.as_ref());
         if running.is_some_and(|running| running.outbox.standing(id) != CallerStanding::Member) {
             return false;
@@ -110,7 +110,7 @@ impl World {
             self.put(until, Event::Arrival { from, to, peer_info, message: Box::new(message) });
             return Ok(());
         }
-        let sender = self.members.get(from).map(|one| one.id).unwrap_or_default();
+        let sender = self.members.get(from).map_or_default(|one| one.id);
         let standing = one.running.as_ref().map(|running| running.outbox.standing(sender));
         if standing == Some(CallerStanding::Unknown) {
             self.show_evidence(from, to);

@@ -253,7 +253,7 @@ fn rest(world: &mut World, patience_ns: u64) -> Result<(), Violation> {
 
 /// Checks that a member holds nothing for clients after the last one has left.
 fn returned(member: &Member) -> Result<(), Violation> {
-    let loads = member.running.as_ref().map(|running| running.front.loads()).unwrap_or_default();
+    let loads = member.running.as_ref().map_or_default(|running| running.front.loads());
     match loads.into_iter().find(|(_, load)| *load != Load::default()) {
         Some((limit, load)) => {
             let detail = format!("member {} keeps {load:?} of {limit}", member.number);

@@ -212,7 +212,7 @@ impl World {
         let found = self.lists().find(|(_, list)| list.iter().any(|one| is(one, new)));
         let Some((by, list)) = found else { return Ok(false) };
         let told = self.members.get(by).and_then(|one| one.running.as_ref());
-        let told = told.map(|running| running.handle.roster()).unwrap_or_default();
+        let told = told.map_or_default(|running| running.handle.roster());
         let Some(one) = self.members.get_mut(new) else { return Ok(false) };
         one.join(told, &list).map_err(|error| {
             Violation::new(Judge::Contract, format!("member {new} can't join: {error:#}"))

@@ -142,7 +142,7 @@ impl World {
         before: Counts,
         who: &str,
     ) -> Result<(), Violation> {
-        let after = self.members.get(member).map(|one| one.disk.counts()).unwrap_or_default();
+        let after = self.members.get(member).map_or_default(|one| one.disk.counts());
         if after.total <= before.total {
             return Ok(());
         }

@@ -92,7 +92,7 @@ fn lines(trace: &Trace) -> Vec<String> {
     let line = |event: &crate::chart::Event| {
         let whole = event.at / 1_000_000;
         let part = event.at / 1_000 % 1_000;
-        let member = event.member.map(|member| format!(" m{member}")).unwrap_or_default();
+        let member = event.member.map_or_default(|member| format!(" m{member}"));
         let kind = match event.kind {
             Kind::State(role, term) => format!("{role:?} in term {term}"),
             Kind::Message(_)

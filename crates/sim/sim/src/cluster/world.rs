@@ -490,7 +490,7 @@ impl World {
     pub(super) fn carry(&mut self, from: usize) -> Result<(), Violation> {
         let Some(peer_info) = self.peer_info(from) else { return Ok(()) };
         let sent = self.members.get(from).and_then(|one| one.running.as_ref());
-        let sent = sent.map(|running| running.outbox.take()).unwrap_or_default();
+        let sent = sent.map_or_default(|running| running.outbox.take());
         for (to, message) in sent {
             if let (Some(wrong), Some(to)) =
                 (self.mislabelled(&message), self.numbers.get(&to).copied())

@@ -115,7 +115,7 @@ pub fn chart_seed(seed: u64, options: &Options, window: Option<Window>) -> (Outc
     let recorder = Some(Recorder::new(&plan, Unit::Nanoseconds, window));
     let (outcome, watch) = run_plan(&plan, Watch { tape: None, recorder });
     let end = |recorder: Recorder| recorder.end(outcome.simulated_ns, outcome.failure.as_ref());
-    let trace = watch.recorder.map(end).unwrap_or_default();
+    let trace = watch.recorder.map_or_default(end);
     (outcome, trace)
 }
 

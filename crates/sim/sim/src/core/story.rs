@@ -295,7 +295,7 @@ pub(super) fn tell_script(script: &Script) -> Told {
     }
     let end = lines.len() as u64;
     let recorder = stage.recorder.take();
-    let trace = recorder.map(|recorder| recorder.end(end, failure.as_ref())).unwrap_or_default();
+    let trace = recorder.map_or_default(|recorder| recorder.end(end, failure.as_ref()));
     Told { lines, failure, trace }
 }
 
@@ -312,7 +312,7 @@ pub(super) fn tell_plan(draft: &Draft) -> Told {
     lines.push(line(plan.safety_ns, &format!("only {} are well", well.join(","))));
     let failure = outcome.failure;
     let end = |recorder: Recorder| recorder.end(outcome.simulated_ns, failure.as_ref());
-    let trace = watch.recorder.map(end).unwrap_or_default();
+    let trace = watch.recorder.map_or_default(end);
     Told { lines, failure, trace }
 }
 

@@ -143,7 +143,7 @@ fn recover(
 
 /// The snapshot metadata for a log that starts at the first entry.
 fn snapshot_of(log: &[Entry], initial_members: MemberBits) -> SnapshotMeta {
-    let term = log.last().map(|entry| entry.term).unwrap_or_default();
+    let term = log.last().map_or_default(|entry| entry.term);
     let last = EntryId { term, index: Index(log.len() as u64) };
     SnapshotMeta { last, membership: newest_seats(log, initial_members).membership() }
 }

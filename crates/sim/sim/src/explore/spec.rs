@@ -195,7 +195,7 @@ impl Server {
     }
 
     fn last_term(&self) -> Term {
-        self.log.last().map(|entry| entry.term).unwrap_or_default()
+        self.log.last().map_or_default(|entry| entry.term)
     }
 
     /// Appends the joint configuration of the current voters and `target`. No other change may be

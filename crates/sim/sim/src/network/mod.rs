@@ -210,7 +210,7 @@ impl ParentLink for MemoryLink {
         request: LinkRequest,
     ) -> BoxFuture<'static, Result<LinkReply, CallError>> {
         let url = self.urls.get(turn % self.urls.len().max(1));
-        let parent = url.map(|url| self.dialer.member(dial_address(url))).unwrap_or_default();
+        let parent = url.map_or_default(|url| self.dialer.member(dial_address(url)));
         let reply = serve(&parent, |parent| async move {
             let common_name = Some(request.site.as_str().into());
             parent.handle.ready().await?;

@@ -68,7 +68,7 @@ impl Case for Plan {
     }
 
     fn command(&self) -> String {
-        let mutant = self.bug.map(|bug| format!(" --mutant {bug:?}")).unwrap_or_default();
+        let mutant = self.bug.map_or_default(|bug| format!(" --mutant {bug:?}"));
         format!("quorate-sites-sim replay operations --seed {}{mutant}", self.seed)
     }
 }

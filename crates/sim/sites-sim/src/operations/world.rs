@@ -412,8 +412,7 @@ impl World {
             let number = number_of(value);
             require(!earlier.contains(value), "a put is applied twice", number)?;
             let mut sent = request.batches.iter().flat_map(|batch| &batch.writes);
-            let key =
-                sent.find(|it| it.value == value).map(|it| it.key.clone()).unwrap_or_default();
+            let key = sent.find(|it| it.value == value).map_or_default(|it| it.key.clone());
             let last = self.parent.numbers.insert(key, number);
             require(last < Some(number), "a put replaces a newer write", (number, last))?;
         }

@@ -195,7 +195,7 @@ impl PairWorkload {
                 let command = PairCommand {
                     id,
                     table: call.table,
-                    key: call.keys.first().map(String::as_bytes).unwrap_or_default(),
+                    key: call.keys.first().map_or_default(String::as_bytes),
                     value: value.map(String::as_bytes),
                     compares: expected.is_some(),
                     expected: expected.flatten().map(String::as_bytes),

@@ -66,7 +66,7 @@ fn a_start_reads_only_what_was_written_and_prewrites_behind_it() {
     let mut entries = Vec::new();
     for start in 0..3 {
         let (mut wal, mut groups, calls) = open_sparse(&vfs).unwrap();
-        assert_eq!(groups.remove(&GroupId(1)).map(|it| it.entries).unwrap_or_default(), entries);
+        assert_eq!(groups.remove(&GroupId(1)).map_or_default(|it| it.entries), entries);
         assert!(calls.lock().unwrap().read_bytes < 100 << 10);
         // The last entry ends in a hole.
         for next in [entry(1, 7, 5_000), entry(1, 0, 10_000)] {

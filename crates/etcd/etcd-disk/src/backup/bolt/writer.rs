@@ -43,7 +43,7 @@ impl BoltWriter {
     pub(crate) fn new(buckets: impl Iterator<Item = &'static str>, layout: Option<Layout>) -> Self {
         let mut pages = Pages { next: 0, out: layout.map(|_| Vec::new()), chunk_bytes: 0 };
         for transaction in 0..FREELIST_PAGE {
-            let meta = layout.map(|layout| meta(layout, transaction)).unwrap_or_default();
+            let meta = layout.map_or_default(|layout| meta(layout, transaction));
             pages.push(META, 0, [&meta, &[]]);
         }
         pages.push(FREELIST, 0, [&[], &[]]);
@@ -80,7 +80,7 @@ impl BoltWriter {
 
     /// The pages that were closed since the last call.
     pub(crate) fn take(&mut self) -> Bytes {
-        let chunk = self.pages.out.as_mut().map(std::mem::take).unwrap_or_default();
+        let chunk = self.pages.out.as_mut().map_or_default(std::mem::take);
         self.pages.chunk_bytes = chunk.len();
         chunk.into()
     }

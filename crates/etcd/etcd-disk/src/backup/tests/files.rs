@@ -56,7 +56,7 @@ fn a_backup_is_the_same_however_far_the_purge_has_come() {
     let mut more = true;
     while more {
         more = store.purge(1).unwrap();
-        assert!(saved(store.reader(), 1).content(Path::new(FILE)) == Some(sample_file()));
+        assert_eq!(saved(store.reader(), 1).content(Path::new(FILE)), Some(sample_file()));
     }
 }
 

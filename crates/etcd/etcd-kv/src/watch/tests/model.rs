@@ -143,8 +143,7 @@ impl Run {
     }
 
     fn watch(&mut self, stream: usize, key: u8, end: Option<u8>, back: i8, flags: u8) {
-        let end =
-            end.map(|end| if end == 13 { "k0".to_owned() } else { name(end) }).unwrap_or_default();
+        let end = end.map_or_default(|end| if end == 13 { "k0".to_owned() } else { name(end) });
         let key = if end == "k0" { "k/".to_owned() } else { name(key) };
         let current = self.world.hub.revision();
         let start = if back == 0 { 0 } else { (current + i64::from(back)).max(1) };

@@ -181,7 +181,7 @@ mod tests {
         let half = vec![JournalRecord::Certificate(vec![0; JOURNAL_APPENDED_BYTES_MAX / 16]); 8];
         for expected in [half.clone(), accountant.records()] {
             journal.append(&mut half.clone(), &accountant).unwrap();
-            assert!(Journal::read(dir.path()).unwrap() == expected);
+            assert_eq!(Journal::read(dir.path()).unwrap(), expected);
         }
     }
 }

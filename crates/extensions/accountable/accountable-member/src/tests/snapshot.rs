@@ -62,7 +62,7 @@ fn refusal(index: u64, tables: &[Table], change: impl FnOnce(&mut Batch, &[u8]))
     let own = store_of(&[]).reader();
     let last = EntryId { term: Term(1), index: Index(index) };
     let checked = read(&*vfs, path, None).and_then(|offered| check(&offered, &own, last));
-    checked.err().map(|error| format!("{error:#}")).unwrap_or_default()
+    checked.err().map_or_default(|error| format!("{error:#}"))
 }
 
 #[test]

@@ -74,7 +74,8 @@ pub(crate) fn incidents(seed: u64, count: usize) -> Vec<Incident> {
         let member = if kind == SymptomKind::Overload { 1 } else { 1 + below(voters) };
         let ends_at = if cause == Cause::Transient { 30 + below(150) } else { OPERATOR_AFTER };
         let other = 1 + (member + below(voters - 1)) % voters;
-        let second_fault = Some((other, below(150))).filter(|_| below(5) == 0);
+        let fault = (other, below(150));
+        let second_fault = (below(5) == 0).then_some(fault);
         let rebuild_takes = 30 + below(90);
         Some(Incident {
             kind,

@@ -234,7 +234,7 @@ impl Adviser {
             let unit = envelope.spec(knob).map_or("", |spec| spec.unit);
             let text = |value: f64| format!("{} {unit}", (value * 1e3).round() / 1e3);
             let in_force = envelope.value(knob).map_or_else(|| "-".to_owned(), text);
-            let refusal = refusal.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+            let refusal = refusal.as_ref().map_or_default(|why| format!(" ({why})"));
             let left = duration_text((advice.expires_ms.saturating_sub(*now_ms) / 1000) as f64);
             let evidence = advice.evidence.clone();
             vec![(*knob).to_owned(), text(advice.value), in_force + &refusal, left, evidence]
@@ -259,8 +259,7 @@ impl Adviser {
     /// Encodes the families' persistent state, with a checksum.
     pub fn save(&self) -> Vec<u8> {
         let states = collect(self.families.iter(), SAVED_BYTES_MAX, |family| family.save());
-        let mut saved =
-            [SAVED_HEADER, &postcard::to_allocvec(&states).unwrap_or_default()].concat();
+        let mut saved = [SAVED_HEADER, &postcard::to_vec(&states).unwrap_or_default()].concat();
         saved.extend(crc32c::crc32c(&saved).to_le_bytes());
         saved
     }

@@ -163,7 +163,7 @@ impl MemberView {
 impl Vitals {
     /// The bytes on the wire.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     /// Reads them. Fields that a later release has appended are ignored.

@@ -259,7 +259,7 @@ impl Family for FailurePrediction {
     }
 
     fn save(&self) -> Vec<u8> {
-        postcard::to_allocvec(&self.learned).unwrap_or_default()
+        postcard::to_vec(&self.learned).unwrap_or_default()
     }
 
     fn restore(&mut self, saved: &[u8]) {

@@ -220,7 +220,7 @@ impl RecoveryLog {
 /// Records one after another, as far as they fit.
 fn encode<'a>(records: impl Iterator<Item = &'a Record>, room_bytes: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for record in records.filter_map(|record| postcard::to_allocvec(record).ok()) {
+    for record in records.filter_map(|record| postcard::to_vec(record).ok()) {
         if bytes.len() + record.len() > room_bytes {
             break;
         }

@@ -117,7 +117,7 @@ fn with_facts_of(
         None => Database::open(&RealVfs, path)?,
     };
     let Provenance { members, timeline, .. } = database.provenance();
-    let token = timeline.as_ref().map(|it| it.token.as_str()).unwrap_or_default();
+    let token = timeline.as_ref().map_or_default(|it| it.token.as_str());
     Ok(FullCopy {
         revision: database.revision()?,
         index: database.last().index,

@@ -100,7 +100,7 @@ impl Origin for Member {
     }
 
     fn head(&self) -> FeedPosition {
-        self.handle.feed().map(|feed| feed.buffer().head()).unwrap_or_default()
+        self.handle.feed().map_or_default(|feed| feed.buffer().head())
     }
 
     fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {

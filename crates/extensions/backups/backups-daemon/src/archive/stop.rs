@@ -147,7 +147,7 @@ pub(super) struct RecordedMember(pub(super) Arc<Archiving>);
 impl ArchivingMember for RecordedMember {
     fn reading(&self) -> MemberReading {
         let Archiving { handle, runtime, settings, stop, .. } = &*self.0;
-        let head = handle.feed().map(|feed| feed.buffer().head()).unwrap_or_default();
+        let head = handle.feed().map_or_default(|feed| feed.buffer().head());
         MemberReading {
             index: head.index,
             revision: head.revision,

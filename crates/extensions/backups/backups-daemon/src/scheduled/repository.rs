@@ -200,7 +200,7 @@ impl<M: SavedMember> CopySchedule<M> {
     }
 
     fn fingerprint(&self) -> String {
-        self.recipients.as_ref().map(|keys| keys.fingerprint()).unwrap_or_default()
+        self.recipients.as_ref().map_or_default(|keys| keys.fingerprint())
     }
 
     fn begin_copy(&self) -> Result<CopyWriter<'_>> {

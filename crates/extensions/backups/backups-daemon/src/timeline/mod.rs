@@ -148,7 +148,7 @@ impl Keeper {
     async fn describe(&self) -> anyhow::Result<TimelineReply> {
         let timeline = self.cluster.record().await?;
         let start = if timeline.is_some() { self.start.get(&self.cluster).await } else { None };
-        let start = start.map(|it| it.encode_to_vec()).unwrap_or_default();
+        let start = start.map_or_default(|it| it.encode_to_vec());
         Ok(TimelineReply { timeline, start, ..TimelineReply::default() })
     }
 

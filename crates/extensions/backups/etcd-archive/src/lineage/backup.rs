@@ -63,7 +63,7 @@ impl Backup {
             name: catalog.history().to_owned(),
             is_history: true,
             cluster_id: catalog.cluster_id(),
-            label: record.map(HistoryRecord::label).unwrap_or_default(),
+            label: record.map_or_default(HistoryRecord::label),
             ranges: ranges.collect(),
             end,
             complete_until_ms: end.time_ms,

@@ -78,9 +78,9 @@ impl Inventory {
             }
             legacy = self.legacy_ancestors(production, token);
         }
-        let own = production.map(|it| self.of_timeline(it.id)).unwrap_or_default();
+        let own = production.map_or_default(|it| self.of_timeline(it.id));
         if goal != Goal::Latest {
-            let earlier = production.map(|it| self.earlier(it, token, goal)).unwrap_or_default();
+            let earlier = production.map_or_default(|it| self.earlier(it, token, goal));
             return at_point(own, earlier, &legacy, goal);
         }
         if let Some(newest) = newest(&own)? {

@@ -65,7 +65,7 @@ fn writes_that_the_newest_timeline_never_had_are_named_until_it_claims() {
             vec![history("own", Some(own), 1, 99), history("old", Some(&prod), 1, 10)];
         backups.extend(line.get(1).map(|it| history("between", Some(it), 1, 20)));
         let inventory = Inventory { backups, ledger };
-        inventory.passed_over(&inventory.backups[0]).map(|it| it.name.clone()).unwrap_or_default()
+        inventory.passed_over(&inventory.backups[0]).map_or_default(|it| it.name.clone())
     };
     let [whole, early] = [10, 9].map(|revision| restored(&prod, revision, 2));
     assert_eq!(passed_over(&[&whole], false), "");

@@ -21,6 +21,7 @@ pub(crate) fn preload_counters(dir: &Path) -> io::Result<Option<String>> {
     fs::write(home.join("counters.c"), include_str!("counters.c"))?;
     let built = Command::new("cc")
         .args([
+            "-std=gnu23",
             "-O2",
             "-shared",
             "-fPIC",

@@ -81,8 +81,7 @@ impl Threads {
     pub(super) fn since(&self, before: &Self) -> Used {
         let mut used = Used { cpu: BTreeMap::new(), busiest: BTreeMap::new(), switches: None };
         for (id, now) in &self.0 {
-            let (cpu, switches) =
-                before.0.get(id).map(|it| (it.cpu, it.switches)).unwrap_or_default();
+            let (cpu, switches) = before.0.get(id).map_or_default(|it| (it.cpu, it.switches));
             *used.switches.get_or_insert(0) += now.switches.saturating_sub(switches);
             let cpu = now.cpu.saturating_sub(cpu);
             if !cpu.is_zero() {

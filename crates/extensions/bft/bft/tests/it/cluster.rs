@@ -64,7 +64,7 @@ impl Cluster {
 
     /// Starts a member, or restarts it with its records.
     pub(crate) fn start(&mut self, id: MemberId, anchor: Option<Bytes>) {
-        let records = self.members.remove(&id).map(|old| old.records).unwrap_or_default();
+        let records = self.members.remove(&id).map_or_default(|old| old.records);
         let mut config = Config::new(id, self.genesis.clone());
         let mut out = Vec::new();
         config.entropy = self.entropy;

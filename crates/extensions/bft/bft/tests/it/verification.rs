@@ -105,7 +105,7 @@ fn one_seed_is_one_run() {
         trace
     };
     for plan in [RunPlan::new(5, None), RunPlan::with_server(5, None)] {
-        assert!(trace(plan) == trace(plan));
+        assert_eq!(trace(plan), trace(plan));
     }
 }
 

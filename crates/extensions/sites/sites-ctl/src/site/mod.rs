@@ -131,7 +131,7 @@ pub(crate) enum SiteVerb {
 pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliError> {
     let about = |site, prefix: Option<OsString>| PrefixOrder {
         site,
-        prefix: prefix.map(bytes).unwrap_or_default(),
+        prefix: prefix.map_or_default(bytes),
         ..PrefixOrder::default()
     };
     let status = || admin(session, AdminRequest::status());

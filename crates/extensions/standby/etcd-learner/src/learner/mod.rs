@@ -232,7 +232,7 @@ impl Learner {
         let Some((index, ticks)) = &mut leader.gap else { return };
         *ticks += 1;
         if *ticks >= GAP_TICKS {
-            leader.owed_rejection = Some(*index).filter(|_| !leader.is_ahead);
+            leader.owed_rejection = (!leader.is_ahead).then_some(*index);
             (leader.gap, leader.early_bytes) = (None, 0);
             leader.early.clear();
         }

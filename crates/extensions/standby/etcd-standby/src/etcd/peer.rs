@@ -50,7 +50,7 @@ impl Peer {
     async fn connect_to(url: &str, tls: Option<&Arc<Tls>>) -> Result<Self> {
         let target = Target::parse(url, tls)?.http1_only();
         let (sender, connection) = http1::handshake(TokioIo::new(target.connect().await?)).await?;
-        let host = target.origin().authority().map(ToString::to_string).unwrap_or_default();
+        let host = target.origin().authority().map_or_default(ToString::to_string);
         let mut tasks = JoinSet::new();
         tasks.spawn(connection);
         Ok(Self { url: url.to_owned(), host, sender, _connection: tasks })

@@ -74,7 +74,7 @@ impl TikvStore {
                 return Ok(reply.response);
             }
         }
-        let principal = account.map(|account| account.principal()).unwrap_or_default();
+        let principal = account.map_or_default(|account| account.principal());
         let account = account.cloned();
         let long = move || {
             let response = evaluate(RESPONSE_BYTES_MAX)?.response;

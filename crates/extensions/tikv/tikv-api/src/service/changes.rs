@@ -107,6 +107,6 @@ fn refused(refusal: Refusal, region: RegionId) -> Result<ChangesResponse, Status
         return Ok(retry(described("a prewrite is in flight".into()).into()));
     }
     let KvResponse::Scan(scan) = response else { return Err(Status::internal("no scan")) };
-    let reason = scan.error.map(|error| error.abort).unwrap_or_default();
+    let reason = scan.error.map_or_default(|error| error.abort);
     scan.region_error.map(retry).ok_or_else(|| Status::invalid_argument(reason))
 }

@@ -130,6 +130,6 @@ mod tests {
         ranges.is_changed.fill(true);
         let scopes = ranges.into_scopes();
         assert_eq!(scopes.len(), 3);
-        assert!(scopes[2] == ChangeScope::of_range(start(2), Bytes::new()));
+        assert_eq!(scopes[2], ChangeScope::of_range(start(2), Bytes::new()));
     }
 }

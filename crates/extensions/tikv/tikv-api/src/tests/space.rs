@@ -24,7 +24,7 @@ async fn refusals(client: &Client) -> [Vec<u64>; 2] {
     let full = async |request: KvRequest| {
         let response = client.execute(leader, request).await.unwrap();
         let error = response.region_error();
-        error.map(|error| error.disk_full.clone().unwrap().store_id).unwrap_or_default()
+        error.map_or_default(|error| error.disk_full.clone().unwrap().store_id)
     };
     [full(put.into()).await, full(delete.into()).await]
 }

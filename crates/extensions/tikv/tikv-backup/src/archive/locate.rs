@@ -77,7 +77,7 @@ fn disjoint(scopes: Vec<ChangeScope>) -> Vec<ChangeScope> {
     while let Some((start, step)) = steps.next() {
         open += step;
         if open > 0 {
-            let end = steps.peek().map(|(end, _)| end.clone()).unwrap_or_default();
+            let end = steps.peek().map_or_default(|(end, _)| end.clone());
             pieces.push(ChangeScope::of_range(start, end));
         }
     }

@@ -100,7 +100,7 @@ fn random_section(random: &mut fastrand::Rng, to: u64, models: &mut [Model]) -> 
     if random.u8(..3) == 0 {
         let start = random.u8(..20);
         let end = Some(start + random.u8(1..9)).filter(|end| *end < 20);
-        let stored_end = end.map(|end| stored(space, end)).unwrap_or_default();
+        let stored_end = end.map_or_default(|end| stored(space, end));
         section.replaced = Some(ReplacedRange { start: stored(space, start), end: stored_end });
         for model in &mut models[sealed..] {
             model.retain(|(its, key), _| {

@@ -64,7 +64,7 @@ impl ClusterClient {
             key: KEY.into(),
             value: own.0.clone(),
             previous_not_exist: previous.is_none(),
-            previous_value: previous.map(|it| it.0.clone()).unwrap_or_default(),
+            previous_value: previous.map_or_default(|it| it.0.clone()),
             ..Default::default()
         };
         let (answer, _) = self.router(SPACE).send(&KEY.into(), request).await?;

@@ -72,7 +72,8 @@ fn records_come_back_with_their_totals() {
     assert_eq!(info.contents.of(DataSpace::Txn), SpaceTotals { keys: 3, bytes: 18 });
     assert_eq!((info.contents.timestamp, info.contents.regions), (7, 2));
     assert_eq!(info.size_bytes, file.len() as u64);
-    assert_eq!(info.checksum, format!("{:x}", Sha256::digest(&file[..file.len() - DIGEST_BYTES])));
+    let digest = Bytes::from_owner(Sha256::digest(&file[..file.len() - DIGEST_BYTES]));
+    assert_eq!(info.checksum, format!("{digest:x}"));
 }
 
 /// The fixture was made from the format's page, and not by this crate.

@@ -243,7 +243,7 @@ mod tests {
             let page: Vec<_> = found.iter().map(|(key, value)| pair(key, value, 0)).collect();
             let rest = compare(DataSpace::RawV1, &expected, &page, now_ms);
             let whole = rest.and_then(|rest| require_expired(DataSpace::RawV1, rest, now_ms));
-            whole.err().map(|error| error.to_string()).unwrap_or_default()
+            whole.err().map_or_default(|error| error.to_string())
         };
         assert_eq!(check(&[("a", "1"), ("b", "2"), ("c", "3")], 0), "");
         assert_eq!(check(&[("a", "1"), ("c", "3")], 5000), "");

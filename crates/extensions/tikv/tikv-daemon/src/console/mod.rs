@@ -173,7 +173,7 @@ impl ConsoleStore {
             .method(if body.is_some() { "POST" } else { "GET" })
             .uri(format!("/pd/api/v1/{}", checked_route(route)?))
             .header(CONTENT_TYPE, "application/json");
-        let body = Bytes::from(body.map(|body| body.to_string()).unwrap_or_default());
+        let body = Bytes::from(body.map_or_default(|body| body.to_string()));
         let request = request.body(RequestBody::new(Full::new(body)));
         let request = request.map_err(|_| Status::invalid_argument("the route is malformed"))?;
         let connection = Arc::new(ClientTransport::default()).connect(ClientInfo::default());

@@ -100,6 +100,6 @@ impl Subsystem for RegionDuties {
     }
 
     fn settings(&self) -> Vec<ClusterSetting> {
-        self.agent().map(|agent| agent.cluster_settings()).unwrap_or_default()
+        self.agent().map_or_default(|agent| agent.cluster_settings())
     }
 }

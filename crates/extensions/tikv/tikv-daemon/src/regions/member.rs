@@ -356,7 +356,7 @@ impl StoreCluster for AppliedState {
     fn own(&self, _: StoreId) -> (u64, Vec<String>) {
         let me = self.handle.membership().me.0;
         let own = self.handle.members().into_iter().find(|member| member.id == me);
-        (me, own.map(|own| own.peer_ur_ls).unwrap_or_default())
+        (me, own.map_or_default(|own| own.peer_ur_ls))
     }
 
     fn holds_balancing(&self, wait: &mut quorate_etcd_server::TroughWait) -> bool {

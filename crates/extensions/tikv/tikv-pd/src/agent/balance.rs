@@ -72,7 +72,7 @@ impl Core {
     ) -> BTreeMap<StoreId, StoreProfile> {
         let profile = |(store, condition)| {
             let record = state.catalog.stores.get(&store);
-            let location = record.map(|it| StoreLocation::of(&it.info.labels)).unwrap_or_default();
+            let location = record.map_or_default(|it| StoreLocation::of(&it.info.labels));
             let stage = state.catalog.stage(store);
             let disk = self.disk_of(state, store);
             let is_evicted = state.is_evicted(store);

@@ -112,7 +112,7 @@ impl PdAgent {
                 let entries = state.table.overlapping(&key, &[]).take(CHUNK_REGIONS);
                 entries.map(|entry| state.overview(entry)).collect()
             };
-            key = chunk.last().map(|last| last.region.end.clone()).unwrap_or_default();
+            key = chunk.last().map_or_default(|last| last.region.end.clone());
             if chunk.into_iter().try_for_each(&mut visit).is_break() || key.is_empty() {
                 return;
             }

@@ -65,7 +65,7 @@ impl Core {
         state.status.next_probe = now + PROBE_INTERVAL;
         state.peers.up().for_each(|store| self.probe(store));
         let State { status, local, table, .. } = state;
-        for region in self.store().map(StoreHandle::damaged_regions).unwrap_or_default() {
+        for region in self.store().map_or_default(StoreHandle::damaged_regions) {
             status.damaged.insert(region, now);
         }
         status.damaged.retain(|region, at| now < *at + DAMAGE_MEMORY && local.contains_key(region));

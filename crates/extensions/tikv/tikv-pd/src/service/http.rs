@@ -242,7 +242,7 @@ async fn list_keyspaces(core: &Arc<Core>, head: &Parts) -> Result<Value, Failure
     let next = if limit > 0 && page.len() > limit as usize { page.pop() } else { None };
     Ok(json!({
         "keyspaces": page.iter().map(shapes::keyspace).collect::<Value>(),
-        "next_page_token": next.map(|keyspace| keyspace.id.to_string()).unwrap_or_default(),
+        "next_page_token": next.map_or_default(|keyspace| keyspace.id.to_string()),
     }))
 }
 

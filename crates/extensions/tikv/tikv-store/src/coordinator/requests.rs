@@ -218,7 +218,7 @@ impl RegionStore {
 
     fn view_of(&self, region: Arc<RegionDescriptor>, term: Term) -> RegionView {
         let replica = self.replicas.get(region.id);
-        let (applied, pruned) = replica.map(|it| (it.applied.index, it.pruned)).unwrap_or_default();
+        let (applied, pruned) = replica.map_or_default(|it| (it.applied.index, it.pruned));
         RegionView { region, term, applied, pruned, view: Arc::clone(&self.engine.view) }
     }
 

@@ -93,17 +93,16 @@ fn lock_key(
         Err(record.conflict(start_ts, &key.client, &request.primary_lock, reason).into())
     };
     let shares = mutation.op() == Op::SharedPessimisticLock;
-    let held =
-        match key.lock(step.view)?.map(|row| row.own_or_foreign(start_ts)).unwrap_or_default() {
-            (_, Some(row)) if !(shares && row.admits_holder()) => {
-                return Err(locked(row.info(&key.client)).into());
-            }
-            (Some(own), _) if !own.is_pessimistic() => return refuse("LockTypeNotMatch"),
-            (Some(own), _) if own.is_shared && !shares => {
-                return Err(shared::upgrade_refused(start_ts, &key.client));
-            }
-            (own, _) => own,
-        };
+    let held = match key.lock(step.view)?.map_or_default(|row| row.own_or_foreign(start_ts)) {
+        (_, Some(row)) if !(shares && row.admits_holder()) => {
+            return Err(locked(row.info(&key.client)).into());
+        }
+        (Some(own), _) if !own.is_pessimistic() => return refuse("LockTypeNotMatch"),
+        (Some(own), _) if own.is_shared && !shares => {
+            return Err(shared::upgrade_refused(start_ts, &key.client));
+        }
+        (own, _) => own,
+    };
     let versions = key.versions(step.view)?;
     let change = versions.change_at(u64::MAX)?;
     // Others' rollbacks since the key was locked are no conflict, nor are other holders' commits.

@@ -206,8 +206,7 @@ impl<'r> Item<'r> {
         let mutation = self.mutation;
         let key = TxnKey::new(step.range, &mutation.key)?;
         let row = key.lock(step.view)?;
-        let (held, foreign) = match row.map(|row| row.own_or_foreign(start_ts)).unwrap_or_default()
-        {
+        let (held, foreign) = match row.map_or_default(|row| row.own_or_foreign(start_ts)) {
             (Some(own), _) if (own.generation == 0) != (self.generation == 0) => {
                 return Err(self.abort("LockTypeNotMatch"));
             }

@@ -113,7 +113,7 @@ fn summary(cluster: &Cluster) -> Line<'static> {
     let asked = cluster.members.iter().filter(|member| cluster.endpoint_of(member).is_some());
     let answering = asked.clone().filter_map(|member| cluster.report(member.id)).count();
     let revision = cluster.reports().map(|report| report.header.revision).max();
-    let revision = revision.map(|it| format!(", revision {it}")).unwrap_or_default();
+    let revision = revision.map_or_default(|it| format!(", revision {it}"));
     let asked = asked.count();
     let id = cluster.id.unwrap_or_default();
     format!("{answering} of {asked} answer{revision}, cluster {id:x}").into()

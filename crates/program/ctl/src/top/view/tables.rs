@@ -61,7 +61,7 @@ pub(super) fn members(cluster: &Cluster, width: u16) -> Vec<Line<'static>> {
         let report = cluster.report(member.id);
         let Span { content: role, style } = role(cluster, member);
         let head = [Some(cluster.name(member.id)), Some(role.into_owned())];
-        let figures = report.map(|report| figures(cluster, report)).unwrap_or_default();
+        let figures = report.map_or_default(|report| figures(cluster, report));
         let tail = [Some(format!("{:x}", member.id)), cluster.endpoint_of(member).cloned()];
         let cells = head.into_iter().chain(figures).chain(tail);
         (style, cells.map(|cell| cell.unwrap_or_else(|| "-".into())).collect())

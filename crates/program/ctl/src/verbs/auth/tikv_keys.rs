@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The first bytes of API V2's raw and transactional keys. The keyspace's id follows.
-const MODES: [u8; 2] = [b'r', b'x'];
+const MODES: [u8; 2] = *b"rx";
 
 /// The choice of TiKV's keys in place of etcd's.
 #[derive(Clone, Debug, Args)]

@@ -39,7 +39,7 @@ pub(super) fn program(session: &Session) -> String {
         ("session-file", session_file.as_deref()),
         ("max-request-bytes", request_bytes.as_deref()),
         // A flag would hide the password in the variable.
-        ("user", Some(name).filter(|_| std::env::var("ETCDCTL_USER").as_ref() != Ok(&global.user))),
+        ("user", (std::env::var("ETCDCTL_USER").as_ref() != Ok(&global.user)).then_some(name)),
     ];
     let mut words = vec![session.program.name().to_owned()];
     for (name, value) in flags {

@@ -246,7 +246,7 @@ async fn show(
     report: Result<ProcessHealth, CallError>,
     of_tikv: Option<Vec<SettingRow>>,
 ) -> Result<(), CliError> {
-    let own = report.as_ref().map(storage::rows).unwrap_or_default();
+    let own = report.as_ref().map_or_default(storage::rows);
     let of_tikv = match of_tikv {
         Some(rows) => Ok(rows),
         None if !own.is_empty() && !report.as_ref().is_ok_and(has_regions) => Ok(Vec::new()),

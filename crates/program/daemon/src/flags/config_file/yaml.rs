@@ -105,13 +105,15 @@ impl Reader<'_> {
             self.line = span.start.line();
             #[allow(clippy::wildcard_enum_match_arm, reason = "the other events hold no value")]
             match event {
-                Event::Scalar(text, style, anchor, tag) => {
-                    break (self.scalar(text.into_owned(), style, tag.as_deref())?, anchor);
+                Event::Scalar { value, style, anchor_id, tag, .. } => {
+                    break (self.scalar(value.into_owned(), style, tag.as_deref())?, anchor_id);
                 }
-                Event::SequenceStart(_, anchor, _) => break (self.list(depth)?, anchor),
-                Event::MappingStart(_, anchor, _) => break (self.map(depth)?, anchor),
-                Event::Alias(anchor) => return self.alias(anchor, depth).map(Some),
-                Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => return Ok(None),
+                Event::SequenceStart { anchor_id, .. } => break (self.list(depth)?, anchor_id),
+                Event::MappingStart { anchor_id, .. } => break (self.map(depth)?, anchor_id),
+                Event::Alias { anchor_id, .. } => return self.alias(anchor_id, depth).map(Some),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. } => {
+                    return Ok(None);
+                }
                 _ => {}
             }
         };
@@ -129,7 +131,7 @@ impl Reader<'_> {
         tag: Option<&Tag>,
     ) -> Result<Value, SyntaxError> {
         let is_plain = match tag.map(Tag::suffix) {
-            None => style == ScalarStyle::Plain,
+            None => matches!(style, ScalarStyle::Plain { .. }),
             Some("binary") => return Err(self.error("!!binary is not read: write the text itself")),
             Some(name) => matches!(name, "bool" | "float" | "int" | "merge" | "null"),
         };

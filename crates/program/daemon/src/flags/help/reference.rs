@@ -29,8 +29,7 @@ pub fn reference() -> String {
         lines.push(format!("\n## {heading}\n\n| Flag | Default | Meaning |\n|---|---|---|"));
         for flag in flags.iter().filter(|flag| !is_old_name(flag)) {
             let quote = if literal_default(flag).is_some() { "`" } else { "" };
-            let default =
-                default(flag).map(|it| format!("{quote}{it}{quote} ")).unwrap_or_default();
+            let default = default(flag).map_or_default(|it| format!("{quote}{it}{quote} "));
             let mark = if flag.is_own { " †" } else { "" };
             let help = markdown(&flag.help());
             lines.push(format!(

@@ -19,7 +19,7 @@ pub(super) fn provide(config: &ServerConfig) -> EngineSettings {
         cache_bytes_max: config.cache_budget.block_cache,
         memtable_bytes_max: config.cache_budget.memtable,
         open_files_max: super::descriptors::table_files_max(),
-        monitor: limiter.clone().map(|it| LsmMonitor::with_limiter(it)).unwrap_or_default(),
+        monitor: limiter.clone().map_or_default(|it| LsmMonitor::with_limiter(it)),
     };
     EngineSettings { keys: resources(), regions: resources(), ..*settings }
 }

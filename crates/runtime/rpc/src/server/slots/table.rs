@@ -129,7 +129,7 @@ impl Table {
         self.next_id += 1;
         let state = Arc::new(SlotState::new());
         let entry = Entry {
-            principal: address.map(Principal::address).unwrap_or_default(),
+            principal: address.map_or_default(Principal::address),
             address,
             activity: None,
             opened_at: now,
@@ -260,7 +260,7 @@ impl Table {
     fn fill_slots(&mut self) {
         while self.all.holders.len() < self.transport.limits.connections_max
             && let Some(id) = self.all.guests.ids().min_by_key(|id| {
-                let principal = self.entries.get(id).map(|it| it.principal).unwrap_or_default();
+                let principal = self.entries.get(id).map_or_default(|it| it.principal);
                 (principal.is_root(), self.all.holders.count(principal), *id)
             })
         {

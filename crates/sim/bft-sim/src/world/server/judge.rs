@@ -177,7 +177,7 @@ impl Judge {
 
     /// Checks a view that a client has accepted.
     pub(super) fn accepted_view(&self, id: &RequestId, body: Bytes) -> Result<View, String> {
-        let runs = self.views.get(id).map(Vec::as_slice).unwrap_or_default();
+        let runs = self.views.get(id).map_or_default(Vec::as_slice);
         let view = View::decode(body).ok().filter(|it| runs.contains(&(it.clock_ms, it.revision)));
         view.ok_or_else(|| "reply: a client accepted a false view".into())
     }

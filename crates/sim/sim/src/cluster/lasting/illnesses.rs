@@ -91,7 +91,7 @@ impl World {
     }
 
     fn take_free_space(&mut self, member: usize) -> Patient {
-        let files = self.members.get(member).map(|one| one.disk.files()).unwrap_or_default();
+        let files = self.members.get(member).map_or_default(|one| one.disk.files());
         let used_bytes: u64 = files.iter().map(|(_, size_bytes)| size_bytes).sum();
         let rng = &mut self.lasting.rng;
         let most_bytes = one_of(rng, &[1, 64 << 10, RESERVE_BYTES, RESERVE_BYTES]);

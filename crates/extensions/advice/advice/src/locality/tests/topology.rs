@@ -22,6 +22,13 @@ fn byte_order_mark_and_windows_line_ends_change_nothing() {
 }
 
 #[test]
+fn quotes_around_a_number_change_nothing() {
+    let quoted = EXAMPLE.replace("ms: 31", "ms: \"31\"").replace("members: 3", "members: '3'");
+    assert_ne!(quoted, EXAMPLE);
+    assert_eq!(Topology::parse(quoted.as_bytes()).unwrap(), example());
+}
+
+#[test]
 fn wrong_file_is_refused_with_line_and_cause() {
     for (old, new, told) in [
         ("name: dallas", "name: washington", "line 7: a second place is called washington"),

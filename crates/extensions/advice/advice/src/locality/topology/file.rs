@@ -84,7 +84,9 @@ pub(super) fn read(bytes: &[u8]) -> Result<File, TopologyError> {
         let cause = "this is not UTF-8: save the file in that encoding".to_owned();
         TopologyError { line: lines.count() as u64 + 1, cause }
     })?;
-    serde_saphyr::from_str(text).map_err(|error| {
+    // A template may put quotes around a number.
+    let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let line = error.location().map_or(1, |location| location.line().max(1));
         let text = error.without_snippet().to_string();
         let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause);

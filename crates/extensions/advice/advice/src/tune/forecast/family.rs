@@ -162,7 +162,7 @@ impl ForecastFamily {
                 self.adopted = adopted;
             }
         }
-        let mut hours = self.chosen().map(|chosen| chosen.next.clone()).unwrap_or_default();
+        let mut hours = self.chosen().map_or_default(|chosen| chosen.next.clone());
         hours.iter_mut().zip(self.adopted.left_from(hour)).for_each(|(own, other)| *own = *other);
         self.trough_at_ms = first_trough(&hours).map(|nth| (hour + nth as u64) * HOUR_MS);
         self.hours = hours;
@@ -301,6 +301,6 @@ impl Family for ForecastFamily {
 
     fn share(&self, now_ms: u64) -> Vec<u8> {
         let is_current = !self.adopted.left_from(now_ms / HOUR_MS).is_empty();
-        is_current.then(|| postcard::to_allocvec(&self.adopted).ok()).flatten().unwrap_or_default()
+        is_current.then(|| postcard::to_vec(&self.adopted).ok()).flatten().unwrap_or_default()
     }
 }

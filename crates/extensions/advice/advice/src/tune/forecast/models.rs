@@ -148,7 +148,7 @@ impl EtsFit {
         let fits = factors.map(|(alpha, beta)| smooth(&adjusted, alpha, beta));
         let scored = fits.map(|states| (loss(&adjusted, &states), states));
         let best = scored.min_by(|one, other| one.0.total_cmp(&other.0));
-        Self { offset, season, adjusted, states: best.map(|best| best.1).unwrap_or_default() }
+        Self { offset, season, adjusted, states: best.map_or_default(|best| best.1) }
     }
 
     /// The residual of each hour, after season and level are removed.

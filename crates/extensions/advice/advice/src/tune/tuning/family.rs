@@ -229,7 +229,7 @@ impl Family for TuningFamily {
         FamilyReport {
             state: state.unwrap_or_else(idle),
             evidence,
-            record: self.run.as_ref().map(TuningExperiment::record).unwrap_or_default(),
+            record: self.run.as_ref().map_or_default(TuningExperiment::record),
             tables: tables.filter(|table| !table.rows.is_empty()).collect(),
             findings: Vec::new(),
         }
@@ -268,11 +268,11 @@ impl Family for TuningFamily {
         let writes = self.own.1.0.iter().filter(|_| is_watched);
         let writes = writes.map(|(bound, count)| (*bound as f32, *count as u32)).collect();
         let share = TuningShare { at_ms: self.own.0, trial, kept: self.kept, writes };
-        postcard::to_allocvec(&share).unwrap_or_default()
+        postcard::to_vec(&share).unwrap_or_default()
     }
 
     fn save(&self) -> Vec<u8> {
-        postcard::to_allocvec(&self.kept).unwrap_or_default()
+        postcard::to_vec(&self.kept).unwrap_or_default()
     }
 
     fn restore(&mut self, saved: &[u8]) {

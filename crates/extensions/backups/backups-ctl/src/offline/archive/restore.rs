@@ -123,7 +123,7 @@ pub(in crate::offline) fn resolve(
     let restore_point = restore.restore_point();
     Descent::plan(surroundings, &restore_point.history, restore_point.revision, member)?;
     let regions = plan_regions(args, &restore, target, catalog, *goal)?;
-    let regions_time = regions.map(|it| format!("\n{}", it.time())).unwrap_or_default();
+    let regions_time = regions.map_or_default(|it| format!("\n{}", it.time()));
     Ok((restore_point.index, keys_time(&restore) + &regions_time))
 }
 

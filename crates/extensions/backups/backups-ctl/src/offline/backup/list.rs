@@ -214,7 +214,7 @@ impl History {
             name: name.to_owned(),
             cluster: Cluster::of(
                 catalog.cluster_id(),
-                lineage.as_ref().map(HistoryRecord::label).unwrap_or_default(),
+                lineage.as_ref().map_or_default(HistoryRecord::label),
             ),
             lineage: lineage.map(LineageRow::of),
             timeline: None,
@@ -335,7 +335,7 @@ impl CopyRow {
             self.parts.iter().map(part).chain(facts.into_iter().flatten()).collect();
         out.line(format_args!("copy {}: {}", self.name, facts.join(", ")));
         if let Some(time) = &self.time {
-            let revision = self.revision.map(|it| format!("  revision {it}")).unwrap_or_default();
+            let revision = self.revision.map_or_default(|it| format!("  revision {it}"));
             out.line(format_args!("  restorable  {time}{revision}"));
         }
         if let Some(cluster) = &self.cluster {

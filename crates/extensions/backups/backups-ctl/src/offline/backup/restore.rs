@@ -333,7 +333,7 @@ fn confirm(owner: &Owner, backup: &Backup, keys: &Database) -> Result<()> {
         || backup.label != ClusterLabel::default()
         || backup.cluster_id == Some(owner.cluster_id);
     let held = keys.provenance();
-    let token = held.timeline.map(|it| it.token).unwrap_or_default();
+    let token = held.timeline.map_or_default(|it| it.token);
     let held = ClusterLabel::new(&token, &held.members);
     let is_alike = held.shares_token(&owner.label).or_else(|| held.shares_peer(&owner.label));
     let flag = if backup.is_history { "--history" } else { "--copy" };
@@ -500,7 +500,7 @@ fn check_peers(path: &Path, member: &ConfiguredMember, is_listed: bool) -> Resul
 /// The sentences that give the true time of each part.
 fn times(copy: &SavedCopy, has_regions: bool) -> Vec<String> {
     let when = if copy.is_of_stopped { "the members' stop, before " } else { "" };
-    let revision = copy.revision.map(|it| format!(", revision {it}")).unwrap_or_default();
+    let revision = copy.revision.map_or_default(|it| format!(", revision {it}"));
     let keys = copy.keys_ms.map(shown_time);
     let keys = keys.map(|time| format!("etcd's keys are those of {when}{time}{revision}."));
     let regions = copy.regions_ms.filter(|_| has_regions).map(shown_time);

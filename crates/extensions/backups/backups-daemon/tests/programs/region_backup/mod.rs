@@ -296,7 +296,7 @@ fn page_of_a_region_backup_over_the_limit_is_asked_for_again() {
     source.ctl(&format!("region backup save {}", text(&file))).unwrap();
     let restored = target.ctl(&format!("region backup restore {} -w json", text(&file))).unwrap();
     assert_eq!(json(&restored)["spaces"]["raw-v1"]["keys"], 5);
-    assert!(target.client().raw_get(DataSpace::RawV1, "key4") == Some((value, 0)));
+    assert_eq!(target.client().raw_get(DataSpace::RawV1, "key4"), Some((value, 0)));
 }
 
 #[test]

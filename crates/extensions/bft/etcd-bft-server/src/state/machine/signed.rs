@@ -235,7 +235,7 @@ impl Machine {
                     return Ok(self.skip(origin, kind, Err(ServerError::Refused(why.into()))));
                 }
             };
-        let list = Operations::decode(operations).map(|it| it.list).unwrap_or_default();
+        let list = Operations::decode(operations).map_or_default(|it| it.list);
         // An envelope with too many gets one answer, the refusal of a malformed operation.
         let list = if list.len() > ENVELOPE_OPERATIONS_MAX { vec![Bytes::new()] } else { list };
         let actions = list.iter().map(|it| Operation::decode(it.clone()).ok()?.action);

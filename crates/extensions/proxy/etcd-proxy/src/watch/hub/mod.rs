@@ -309,7 +309,7 @@ impl Hub {
 
     /// Fails all feeds of a session, or only those that were never open.
     pub(super) fn fail_session(&mut self, id: SessionId, status: &Status, spares_opened: bool) {
-        for feed in self.sessions.get(&id).map(|it| it.feeds().clone()).unwrap_or_default() {
+        for feed in self.sessions.get(&id).map_or_default(|it| it.feeds().clone()) {
             if !spares_opened || self.feeds.get(&feed).is_some_and(|it| it.opened_at.is_none()) {
                 self.fail(feed, status);
             }

@@ -126,7 +126,9 @@ impl Changes {
             let path = ca_path(directory, serial).join("ca.crt");
             let Some(certificate) = files::read_if_present(&path)? else { continue };
             let letters: String = certificate.split_whitespace().collect();
-            let fingerprint = format!("{:.32x}", Sha256::digest(letters));
+            let digest = Sha256::digest(letters);
+            let front = digest.iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte));
+            let fingerprint = format!("{front:032x}");
             if wanted.authorities.contains(&serial) {
                 record.authorities.insert(serial, fingerprint);
             } else {

@@ -180,7 +180,7 @@ fn detach(
     }
     // The unit gets neither the bucket's keys nor the right to write to the share.
     let backups = Backups::new(&drill.wanted.backup_to, false).map_err(|why| anyhow!(why))?;
-    let share = backups.directory.map(|it| format!("# Backups: {it}\n")).unwrap_or_default();
+    let share = backups.directory.map_or_default(|it| format!("# Backups: {it}\n"));
     let text = format!("{share}# A drill writes no backups.\n");
     editor.write(&format!("hosts/{}/backups.conf", host.name), &text)
 }

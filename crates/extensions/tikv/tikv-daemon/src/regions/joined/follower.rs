@@ -306,7 +306,7 @@ impl StoreCluster for Follower {
     }
 
     fn members(&self) -> Vec<Member> {
-        self.view().map(|view| view.members.clone()).unwrap_or_default()
+        self.view().map_or_default(|view| view.members.clone())
     }
 
     fn own(&self, store: StoreId) -> (u64, Vec<String>) {

@@ -66,7 +66,7 @@ pub(super) fn of_undos(
 fn subject(offer: &Offer<'_>, window: &Window) -> String {
     let start = offer.start;
     let author = window.changes().find(|it| it.revision == start).and_then(|it| it.author.as_ref());
-    let time = author.map(|it| format!(" ({})", shown_time(it.time_ms))).unwrap_or_default();
+    let time = author.map_or_default(|it| format!(" ({})", shown_time(it.time_ms)));
     let at = format!("revision {start}{time}");
     let shown = |name: &str| shown_text(name.as_bytes());
     match offer.reason {

@@ -157,7 +157,7 @@ impl Past {
             "from revision {} to revision {}{}{}",
             self.header.revision,
             self.revision,
-            self.backup.as_ref().map(of).unwrap_or_default(),
+            self.backup.as_ref().map_or_default(of),
             if self.is_rewound { ", the last before its deletion began" } else { "" }
         )
     }

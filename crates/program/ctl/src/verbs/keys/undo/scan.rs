@@ -135,7 +135,7 @@ pub(super) async fn next_of_both(
     };
     let then = if order.is_le() { past.take() } else { None };
     let now = if order.is_ge() { present.take() } else { None };
-    let key = then.as_ref().or(now.as_ref()).map(|it| it.key.clone()).unwrap_or_default();
+    let key = then.as_ref().or(now.as_ref()).map_or_default(|it| it.key.clone());
     Ok(Some((key, then, now)))
 }
 

@@ -62,7 +62,7 @@ impl Scope {
     /// Whether a key of the range is covered. A volume that did not exist then is not.
     pub(super) fn covers(&self, key: &[u8], then: Option<&KeyValue>) -> bool {
         let Self::Kubernetes(namespace) = self else { return true };
-        namespace.contains(key, then.map(|it| &*it.value).unwrap_or_default())
+        namespace.contains(key, then.map_or_default(|it| &*it.value))
     }
 
     /// Whether any key is covered, given its old version.

@@ -211,7 +211,7 @@ fn named_copy<'s>(source: &'s Source, name: &str, owner: Option<&Owner>) -> Resu
     match source.copies.iter().filter(has_name).collect::<Vec<_>>().as_slice() {
         [only] => {
             // Clusters that share a repository are apt to keep copies under the same name.
-            let own = owner.map(|it| source.inventory.of_cluster(Some(it))).unwrap_or_default();
+            let own = owner.map_or_default(|it| source.inventory.of_cluster(Some(it)));
             ensure!(
                 only.name == name || own.is_empty() || own.iter().any(|it| it.name == only.name),
                 "the full backup of that name is another cluster's. If you mean that backup, give \

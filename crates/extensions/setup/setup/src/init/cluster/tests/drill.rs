@@ -29,7 +29,7 @@ fn drill_shares_no_host_key_or_repository_with_production() {
         let before = files_of_production(&prod.path);
         run_drill(&prod, "x").unwrap();
         let steps = run_drill(&prod, "t u").unwrap();
-        assert!(files_of_production(&prod.path) == before);
+        assert_eq!(files_of_production(&prod.path), before);
         let mut calls = steps.lines().filter(|it| it.contains("/on "));
         assert!(
             calls.all(|it| it.contains("/drill/on t ") || it.contains("/drill/on u ")),
