@@ -1,6 +1,7 @@
+// etcd's tests and tools, at the version that the server reports, and with that release's dependencies.
 module quorate/interop/suite
 
-go 1.26
+go 1.27
 
 require (
 	go.etcd.io/etcd/etcdctl/v3 v3.7.1

@@ -1,6 +1,7 @@
+// The etcd 3.6 that Quorate is compared with, with that release's dependencies.
 module quorate/interop/etcd
 
-go 1.26.0
+go 1.27
 
 tool go.etcd.io/etcd/server/v3
 
