@@ -251,12 +251,13 @@ def jetcd():
     """Its class path."""
     home = BUILD / "java"
     if not home.exists():
-        sh("mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies", f"-DoutputDirectory={home}", cwd=HERE / "java")
+        sh("mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies", f"-DoutputDirectory={home}", cwd=HERE / "java")
     return home / "*"
 
 
 def java_script(name: str) -> list[str | Path]:
-    return ["java", "-XX:TieredStopAtLevel=1", "-Dslf4j.internal.verbosity=ERROR", "-cp", jetcd(), HERE / "java" / name]
+    return ["java", "-XX:TieredStopAtLevel=1", "--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow",
+            "-Dslf4j.internal.verbosity=ERROR", "-cp", jetcd(), HERE / "java" / name]
 
 
 # How each client's script is started, but for its endpoints.

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -159,10 +158,10 @@ def archives_beside(before: Path, options: argparse.Namespace) -> bool:
 
 
 def job_python(options: argparse.Namespace) -> Results:
-    """In an environment of its own: etcd3 needs an older protobuf than tikv-python."""
+    """In an environment of its own: etcd3 needs an older protobuf than tikv-python, and tikv-client is built for Python 3.11 alone."""
     home = BUILD / "tikv-python"
     if not (home / "bin" / "pip").exists():
-        build(HERE, sys.executable, "-m", "venv", home)
+        build(HERE, "python3.11", "-m", "venv", home)
     build(HERE, home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r", "python/requirements.txt")
     python, port = home / "bin" / "python", options.port + PORT_OFFSET
     yield "tikv-python/book", passes(check_hello, options.binary, port, "Python", python, *WITHOUT_SHUTDOWN, HERE / "python" / "hello.py")
@@ -175,8 +174,8 @@ def job_python(options: argparse.Namespace) -> Results:
 def job_java(options: argparse.Namespace) -> Results:
     home = BUILD / "tikv-java"
     if not home.exists():
-        build(HERE / "java", "mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies", f"-DoutputDirectory={home}")
-    script = ["java", "-XX:TieredStopAtLevel=1", "-cp", home / "*", HERE / "java" / "Raw.java"]
+        build(HERE / "java", "mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies", f"-DoutputDirectory={home}")
+    script = ["java", "-XX:TieredStopAtLevel=1", "--sun-misc-unsafe-memory-access=allow", "-cp", home / "*", HERE / "java" / "Raw.java"]
     yield "tikv-java/sharing", passes(sharing.check, options.binary, options.port + PORT_OFFSET, [*script, "sharing"])
     yield "tikv-java", passes(check_script, options.binary, options.port + PORT_OFFSET, *script)
     yield "tikv-java/followers", passes(followers.check, options.binary, options.port + PORT_OFFSET, False, *script[:-1], HERE / "java" / "Followers.java")
