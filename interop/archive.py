@@ -54,7 +54,7 @@ class Scene:
         done = self.attempt(*line)
         assert done.returncode != 0 and words in done.stderr, (line, done.stderr)
 
-    def cluster(self, name: str, size: int, *flags: str) -> list["Member"]:
+    def cluster(self, name: str, size: int, *flags: str) -> list[Member]:
         ports = {f"{name}{number}": self.port + 2 * number for number in range(size)}
         self.port += 2 * size
         initial = ",".join(f"{member}=http://127.0.0.1:{port + 1}" for member, port in ports.items())

@@ -16,7 +16,7 @@ import tempfile
 import threading
 import time
 import urllib.request
-from multiprocessing import Process
+from multiprocessing import get_context
 from pathlib import Path
 
 from harness.processes import member_flags
@@ -299,7 +299,7 @@ def measure(binary, flood, port, seconds):
         try:
             watcher, bystander = Watcher(server.pid), Bystander(port)
             deadline = time.monotonic() + seconds
-            flooders = [Process(target=flood, args=(port, deadline)) for _ in range(2)]
+            flooders = [get_context("fork").Process(target=flood, args=(port, deadline)) for _ in range(2)]
             for one in (watcher, *flooders):
                 one.start()
             time.sleep(1)

@@ -15,9 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
-
-Found = TypeVar("Found")
+from typing import Any
 
 # Each trial mounts its own tmpfs here, which also holds the names of `ip netns`.
 HOME = Path("/run")
@@ -27,7 +25,7 @@ HEALTHY_SYNC_MS = 1.0
 PATIENCE_SECONDS = 60
 
 
-def until(find: Callable[[], Found | None], what: str, pause_seconds: float = 0.1) -> Found:
+def until[Found](find: Callable[[], Found | None], what: str, pause_seconds: float = 0.1) -> Found:
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not (found := find()):
         if time.monotonic() > deadline:
@@ -126,7 +124,7 @@ class Cluster:
         if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), "unshare failed")
         execute("mount --make-rprivate /", f"mount -t tmpfs home {HOME}", "ip link set lo up")
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", HOME / "slow_disk.so", Path(__file__).with_name("slow_disk.c")], check=True)
+        subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", HOME / "slow_disk.so", Path(__file__).with_name("slow_disk.c")], check=True)
         if is_wired:
             self.switch = spawn("wires", "vde_switch", "--sock", f"{HOME}/switch")
             until((HOME / "switch/ctl").exists, "the switch")

@@ -9,16 +9,16 @@
 #include <unistd.h>
 
 // A limit of operations is enforced in slices of this length, as the kernel's block throttle does.
-#define SLICE_US 100000
+constexpr long SLICE_US = 100'000;
 
 static const volatile struct {
     uint32_t sync_us;
     uint32_t syncs_per_slice;  // 0: no limit
 } *disk;
 
-__attribute__((constructor)) static void map_disk(void) {
+[[gnu::constructor]] static void map_disk(void) {
     int file = open(getenv("SLOW_DISK"), O_RDONLY);
-    disk = mmap(NULL, sizeof *disk, PROT_READ, MAP_SHARED, file, 0);
+    disk = mmap(nullptr, sizeof *disk, PROT_READ, MAP_SHARED, file, 0);
     if (disk == MAP_FAILED) abort();
     close(file);
 }

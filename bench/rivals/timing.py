@@ -22,7 +22,7 @@ SETTINGS = {
 LAN_SECONDS = 90
 WAN_SECONDS = 60
 # Polling for a leader takes CPU, so one cluster fails over at a time.
-FAILOVER = multiprocessing.Lock()
+FAILOVER = multiprocessing.get_context("fork").Lock()
 
 
 class Quiet(NamedTuple):

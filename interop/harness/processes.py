@@ -4,14 +4,12 @@ import time
 import urllib.error
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 # Only a failing check waits this long, so it allows for a busy machine.
 PATIENCE_SECONDS = 180
 PAUSE_SECONDS_MIN = 0.05
 PAUSE_SECONDS_MAX = 0.25
-
-Found = TypeVar("Found")
 
 
 def listen_flags(client: str, peer: str) -> list[str]:
@@ -32,8 +30,8 @@ def spawn(line: Iterable[object], log: str | Path, **options: Any) -> subprocess
         return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file, **options)
 
 
-def until(holds: Callable[[], Found], what: str, seconds: float = PATIENCE_SECONDS,
-          ignoring: tuple[type[Exception], ...] = (OSError,)) -> Found:
+def until[Found](holds: Callable[[], Found], what: str, seconds: float = PATIENCE_SECONDS,
+                 ignoring: tuple[type[Exception], ...] = (OSError,)) -> Found:
     """Returns the first true result of `holds`. By default a failed request means "not yet"."""
     deadline = time.monotonic() + seconds
     pause = PAUSE_SECONDS_MIN

@@ -38,7 +38,7 @@ class Attempts:
     rows: list[Attempt]
 
     @staticmethod
-    def read(log: Path, since: float = 0) -> "Attempts":
+    def read(log: Path, since: float = 0) -> Attempts:
         # The last line may be unfinished.
         lines = (line.split() for line in log.read_text().split("\n")[:-1])
         rows = [Attempt(float(ended), int(member), outcome, key) for ended, member, outcome, key in lines if float(ended) >= since]

@@ -65,7 +65,7 @@ def job(options: Namespace, etcd: Callable[[], Path], paced: Callable[[], Path])
     outcomes: dict[str, dict[str, list[Outcome]]] = {row: {server: [] for server in servers} for row in rows}
     with tempfile.TemporaryDirectory(prefix="quorate-faults-") as home, ThreadPoolExecutor(SIDE_BY_SIDE) as pool:
         programs = Programs(servers, paced(), Path(home) / "slow_sync")
-        subprocess.run(["cc", "-pthread", "-o", programs.slow_sync, HERE / "slow_sync.c"], check=True)
+        subprocess.run(["cc", "-std=gnu23", "-pthread", "-o", programs.slow_sync, HERE / "slow_sync.c"], check=True)
         for (row, server), (outcome, passed) in zip(cells, pool.map(lambda cell: run_cell(programs, options.fault_pace, *cell), cells), strict=True):
             if outcome:
                 outcomes[row][server].append(outcome)

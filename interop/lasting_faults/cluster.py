@@ -14,7 +14,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
-from harness.processes import PATIENCE_SECONDS, Found, member_flags, spawn, until
+from harness.processes import PATIENCE_SECONDS, member_flags, spawn, until
 
 DISK_MIB = 512
 RESTART_SECONDS = 1
@@ -128,7 +128,7 @@ class Cluster:
             if member.restart_at and time.monotonic() >= member.restart_at:
                 self.start(member)
 
-    def until(self, what: str, holds: Callable[[], Found], seconds: float = PATIENCE_SECONDS) -> Found:
+    def until[Found](self, what: str, holds: Callable[[], Found], seconds: float = PATIENCE_SECONDS) -> Found:
         def supervised() -> Found:
             self.supervise()
             return holds()

@@ -20,12 +20,12 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { POLL_MICROSECONDS = 10000 };
+constexpr useconds_t POLL_MICROSECONDS = 10'000;
 
 static const char *control;
 static int listener;
 
-static void fail(const char *what) {
+[[noreturn]] static void fail(const char *what) {
   perror(what);
   exit(1);
 }
@@ -53,10 +53,10 @@ static void *release_later(void *call) {
   dprintf(STDERR_FILENO, "slow_sync: delaying a sync\n");
   for (long began = now_ms(); now_ms() - began < delay_ms();) usleep(POLL_MICROSECONDS);
   release(call);
-  return NULL;
+  return nullptr;
 }
 
-static void serve(void) {
+[[noreturn]] static void serve(void) {
   for (;;) {
     pthread_t thread;
     struct seccomp_notif *call = calloc(1, sizeof *call);
@@ -66,7 +66,7 @@ static void serve(void) {
       free(call);
     } else if (!delay_ms()) {
       release(call);
-    } else if (pthread_create(&thread, NULL, release_later, call) || pthread_detach(thread)) {
+    } else if (pthread_create(&thread, nullptr, release_later, call) || pthread_detach(thread)) {
       fail("starting a thread");
     }
   }

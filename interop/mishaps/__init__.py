@@ -45,5 +45,5 @@ def run(binary: Path, only: str = "", parts: int = 1, seed: int = 0) -> Iterator
     random.Random(0).shuffle(cells)
     with tempfile.TemporaryDirectory(prefix="quorate-mishaps-") as home, ThreadPoolExecutor(SIDE_BY_SIDE) as pool:
         clock_library = Path(home) / "clock.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", clock_library, HERE / "clock.c", "-ldl"], check=True)
+        subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", clock_library, HERE / "clock.c", "-ldl"], check=True)
         yield from pool.map(lambda cell: run_cell(binary, clock_library, cell), cells[seed % parts::parts])

@@ -11,7 +11,7 @@ PREFIX = "/data/"
 class World:
     """The cluster that a mishap strikes, and what its clients were told is stored."""
 
-    founder: "Founder"
+    founder: Founder
     cluster: Cluster
     # In a parent's mode its site, and in a site's mode its parent.
     site: Cluster | None = None

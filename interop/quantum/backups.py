@@ -1,6 +1,6 @@
 """Checks encrypted backups against other implementations, in both directions.
 
-    pip install cryptography==51.0.1 pqcrypto==0.3.4     # OpenSSL, and PQClean's Classic McEliece
+    pip install cryptography==51.0.1 pqcrypto==1.0.0     # OpenSSL, and Classic McEliece
     backups.py check QUORATE BACKUP     # needs age 1.3 on PATH; BACKUP is any plain backup
     backups.py fixture DIRECTORY        # writes mceliece.key and mceliece.age
 
@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import (
     X25519PublicKey,
 )
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-from pqcrypto.kem import mceliece460896f as mceliece
+from pqcrypto.kem import mceliece_460896f as mceliece
 
 STANZA = b"quorate/mlkem768x25519+mceliece460896"
 PUBLIC, PRIVATE = b"quorate-mceliece-v1:", b"QUORATE-MCELIECE-SECRET-KEY-V1:"
@@ -71,7 +71,7 @@ def encrypt(public: bytes, plain: bytes) -> bytes:
     file_key, salt, ephemeral = os.urandom(16), os.urandom(16), X25519PrivateKey.generate()
     first_secret, first = MLKEM768PublicKey.from_public_bytes(public[:1184]).encapsulate()
     curve, share = public[1184:1216], ephemeral.public_key().public_bytes_raw()
-    second, second_secret = mceliece.encrypt(public[1216:])
+    second, second_secret = mceliece.encaps(public[1216:])
     aead, nonce = hpke([first_secret, ephemeral.exchange(X25519PublicKey.from_public_bytes(curve)), share, curve], second_secret, second)
     header = b"age-encryption.org/v1\n-> %s %s %s\n%s\n---" % (
         STANZA, encode(first + share), encode(second), encode(aead.encrypt(nonce, file_key, None)))
@@ -86,13 +86,13 @@ def decrypt(private: bytes, file: bytes) -> bytes:
     (lattice, curve), share = expand(private[:32]), first[1088:]
     agreed = curve.exchange(X25519PublicKey.from_public_bytes(share))
     hybrid = [lattice.decapsulate(first[:1088]), agreed, share, curve.public_key().public_bytes_raw()]
-    aead, nonce = hpke(hybrid, mceliece.decrypt(private[32:], second), second)
+    aead, nonce = hpke(hybrid, mceliece.decaps(private[32:], second), second)
     payload = ChaCha20Poly1305(hkdf(rest[:16], aead.decrypt(nonce, decode(body), None), b"payload"))
     return b"".join(payload.decrypt(*it, None) for it in chunks(rest[16:], CHUNK + 16))
 
 
 def fixture(directory: Path) -> None:
-    seed, (second_public, second_private) = os.urandom(32), mceliece.generate_keypair()
+    seed, (second_public, second_private) = os.urandom(32), mceliece.keygen()
     public = b"".join(key.public_key().public_bytes_raw() for key in expand(seed)) + second_public
     private = seed + second_private
     (directory / "mceliece.key").write_bytes(PRIVATE + encode(private + hashlib.sha3_256(private).digest()) + b"\n")

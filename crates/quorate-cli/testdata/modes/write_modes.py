@@ -1,9 +1,9 @@
 """Has a release write a fixture of each mode: write_modes.py PROGRAM DIRECTORY [MODE ...].
 
-It needs PyPI's tikv-client, for transactions. DIRECTORY gets one archive for each mode, with the
-directories of its servers, their backups and their keys. The file `servers` in it has each
-server's name and flags. Peers meet at Unix sockets with relative paths, so a test can start them
-anywhere. Log segments lose their unused end.
+It needs PyPI's tikv-client, for transactions, and so Python 3.11. DIRECTORY gets one archive for
+each mode, with the directories of its servers, their backups and their keys. The file `servers` in
+it has each server's name and flags. Peers meet at Unix sockets with relative paths, so a test can
+start them anywhere. Log segments lose their unused end.
 """
 
 import gzip
