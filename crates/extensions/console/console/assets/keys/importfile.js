@@ -21,7 +21,7 @@ export function readImport(bytes) {
             if (earlier.value !== pair.value) throw new Error("an earlier entry has this key with another value");
             byKey.set(pair.key, { ...pair, wasLeased: pair.wasLeased || earlier.wasLeased });
         } catch (error) {
-            throw new Error(`entry ${index + 1}: ${error.message}`);
+            throw new Error(`entry ${index + 1}: ${error.message}`, { cause: error });
         }
     }
     return { pairs: [...byKey.values()], isPartial: Boolean(file.more) };
@@ -34,14 +34,15 @@ function decode(bytes) {
 }
 
 function parse(text) {
-    let [file, fields] = [undefined, 0];
+    let file;
+    let fields = 0;
     try {
         file = JSON.parse(text, (_, value) => {
             if (isObject(value)) fields += Object.keys(value).length;
             return value;
         });
     } catch (error) {
-        throw new Error(`it is not JSON of the form ${FORM} (${error.message})`);
+        throw new Error(`it is not JSON of the form ${FORM} (${error.message})`, { cause: error });
     }
     // JSON.parse keeps only the last of two equal fields. Each field has one colon outside of strings.
     const colons = text.replace(/\\./g, "").replace(/"[^"]*"/g, "").split(":").length - 1;
