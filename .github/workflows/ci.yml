@@ -27,7 +27,7 @@ env:
 jobs:
   format:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v6
@@ -36,7 +36,7 @@ jobs:
 
   lint:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
@@ -53,7 +53,7 @@ jobs:
   tests:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Without --init, nothing in the container reaps orphaned processes.
       options: --init --shm-size 6g
     timeout-minutes: 60
@@ -77,7 +77,7 @@ jobs:
     timeout-minutes: 45
     env:
       AWS_LC_SYS_PREBUILT_NASM: "1"
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       # Tests compare files byte by byte.
       - run: git config --global core.autocrlf false
@@ -125,7 +125,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The jobs install Debian's packages as root, make network namespaces and boot a minimal Debian.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 6g
     timeout-minutes: 180
     env:

@@ -25,7 +25,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The binary needs a glibc as new as this one's.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     # The two builds of --pgo take about an hour of CPU time (docs/performance.md).
     timeout-minutes: 150
     steps:
@@ -34,7 +34,11 @@ jobs:
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add llvm-tools
-      - run: python3 packaging/release.py --pgo /tmp/packages
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: micromamba create --quiet --yes --prefix /opt/python --channel conda-forge "python=$(cat .python-version)"
+      - run: /opt/python/bin/python3 packaging/release.py --pgo /tmp/packages
       - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}

@@ -21,8 +21,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - run: micromamba create --quiet --yes --prefix /tmp/mdbook --channel conda-forge mdbook=0.5.2
-      - run: PATH="$PATH:/tmp/mdbook/bin" python3 packaging/build_site.py "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
+      - run: micromamba create --quiet --yes --prefix /tmp/mdbook --channel conda-forge mdbook=0.5.2 "python=$(cat .python-version)"
+      - run: PATH="/tmp/mdbook/bin:$PATH" python3 packaging/build_site.py "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
       - uses: actions/upload-pages-artifact@v4
         with:
           path: site
