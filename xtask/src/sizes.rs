@@ -17,10 +17,14 @@ pub(crate) fn show(arguments: &[String]) -> Result<()> {
     let [profile] = arguments else { bail!("Usage: cargo xtask sizes PROFILE") };
     let metadata = Metadata::read()?;
     let folder = if profile == "dev" { "debug" } else { profile };
-    let folder = metadata.target_directory.join(folder).join("deps");
+    let folder = metadata.target_directory.join(folder).join("build");
     let entries = fs::read_dir(&folder)
         .with_context(|| format!("build the profile {profile} first: read {}", folder.display()))?;
-    let files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    // The archives are in `PACKAGE/HASH/out`.
+    let inside = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let builds = entries.flatten().flat_map(|package| inside(package.path()));
+    let files = builds.flat_map(|build| inside(build.path().join("out")));
+    let files: Vec<PathBuf> = files.map(|file| file.path()).collect();
     let mut sizes = Vec::new();
     for package in &metadata.packages {
         let library = package.targets.iter().find(|target| target.kind() == "lib");

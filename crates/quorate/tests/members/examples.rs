@@ -14,7 +14,8 @@ pub(super) fn example(name: &str) -> Command {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     let directory = BUILT.get_or_init(|| {
         let tests = env::current_exe().unwrap();
-        let profile = tests.ancestors().nth(2).unwrap();
+        // The tests are in `PROFILE/build/PACKAGE/HASH/out`.
+        let profile = tests.ancestors().nth(5).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         // Another choice of packages gives dependencies other features, and would build them again.
         let packages = env::var("QUORATE_TEST_PACKAGES");

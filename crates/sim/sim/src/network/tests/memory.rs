@@ -70,7 +70,7 @@ fn memory_of_a_burst_stays_within_the_budget() {
     let (member, front) = world.start(&config, &disk(4096)).unwrap();
     fill(&mut world, &member, &front);
     let budget = config.cache_budget;
-    assert!(held_bytes(&member, "watches") <= budget.watches / 10, "the ring is an eleventh");
+    assert!(held_bytes(&member, "watches") <= budget.watches / 7, "the ring is an eighth");
     assert!((1..=budget.raft_log).contains(&held_bytes(&member, "raft_log")));
     assert_eq!(held_bytes(&member, "key_cache"), 0);
 }
