@@ -2,6 +2,8 @@
 
 use std::{fmt::Write as _, time::Duration};
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
 /// Bytes as Go's `%q` writes them.
 pub fn quoted(bytes: &[u8]) -> String {
     quoted_if(bytes, |c| !is_print(c))
@@ -31,8 +33,10 @@ fn is_print(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
     }
-    // `escape_debug` keeps the same categories, but a mark only after another character.
-    is_blank_glyph(c) || String::from_iter(['a', c]).escape_debug().nth(1) == Some(c)
+    !matches!(
+        c.general_category_group(),
+        GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other
+    )
 }
 
 fn quoted_if(bytes: &[u8], is_escaped: fn(char) -> bool) -> String {

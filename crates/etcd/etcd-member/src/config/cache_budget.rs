@@ -69,8 +69,15 @@ impl CacheBudget {
         let cache = rest / (engines + 1);
         let memtable = memtables / engines / MEMTABLES_PER_ENGINE;
         let queue = (limit_bytes.saturating_sub(BASE_BYTES) / QUEUE_SHARE).max(QUEUE_BYTES_MIN);
-        let (block_cache, key_cache) = (cache, cache);
-        Self { block_cache, memtable, key_cache, watches, raft_log, flight_recorder, queue }
+        Self {
+            block_cache: cache,
+            memtable,
+            key_cache: cache,
+            watches,
+            raft_log,
+            flight_recorder,
+            queue,
+        }
     }
 
     /// Lowers the bounds on the entries that a node holds. Beyond each of them, entries wait in the
