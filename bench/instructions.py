@@ -48,10 +48,10 @@ LOADS = {"get": (WAVE, 48), "lone-get": (1, 150), "lone-put": (1, 150), "put": (
          "aged-list": (1, 30), "aged-lock": (1, 60)}
 AGED_KEYS, AGED_VERSIONS, LISTED_KEYS, SESSIONS = 300, 20, 100, 3000
 # A thread is known by a function that it has run, and a job by its outermost function. PGO inlines most of the first line.
-SERVES = re.compile(r"RaftLoop::round|ApplyLoop<M>::finish_round|LogLoop::run|http2::Driver|net::reader::Reader"
-                    r"|node::Node::step|StateMachine>::apply|LogStore>::append|connection::Server::serve")
-JOBS = re.compile(r"quorate_lsm::store::Store(::flush|>::compact)$")
-CROSS_CHECKS = re.compile(r"quorate_etcd_kv::.*(point::check|index::check_skipped|invariants::check_command|::check_replaced)$")
+SERVES = re.compile(r"RaftLoop>::round|ApplyLoop<.*>>::finish_round|LogLoop>::run|http2::Driver|net::reader::Reader"
+                    r"|node::Node>::step|StateMachine>::apply|LogStore>::append|connection::Server>::serve")
+JOBS = re.compile(r"quorate_lsm::store::Store>::(flush|compact)$")
+CROSS_CHECKS = re.compile(r"quorate_etcd_kv::.*(point::check|index::check_skipped|invariants::check_command|::check_replaced)(::<.*>)?$")
 # Valgrind counts each byte of a `rep movsb` as an instruction.
 TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
 # Long timers, so that slowness causes no heartbeats, elections, warnings or compression.
