@@ -1,4 +1,4 @@
-//! Has the linker fold identical functions in optimised builds, if it can.
+//! Has the linker write a build id, and fold identical functions in optimised builds if it can.
 //!
 //! Each crate emits its own copy of a B-tree, a sort or a destructor, and many copies have the same
 //! machine code. Builds with debug information keep them apart, so that profiles name the right one.
@@ -11,6 +11,10 @@ const FOLD: &str = "-Wl,--icf=all";
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|it| it == value);
+    // `upgrade status` tells builds apart by it, and not every C compiler asks for one.
+    if is("CARGO_CFG_TARGET_OS", "linux") {
+        println!("cargo::rustc-link-arg-bins=-Wl,--build-id");
+    }
     if is("PROFILE", "release") && is("DEBUG", "false") && linker_folds() == Some(true) {
         println!("cargo::rustc-link-arg-bins={FOLD}");
     }
