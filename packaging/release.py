@@ -114,7 +114,9 @@ def shared_libraries(program):
         write(Path(home) / "debian/control", "")
         write(Path(home) / "debian/quorate/DEBIAN/control", "")
         inside = shutil.copy(program, Path(home) / "debian/quorate")
-        return output("dpkg-shlibdeps", "-O", inside, cwd=home).removeprefix("shlibs:Depends=")
+        # Debian's libraries come first: the loader may prefer those of another compiler, which belong to no package.
+        system = f"-l/lib/{output('dpkg-architecture', '--query', 'DEB_HOST_MULTIARCH')}"
+        return output("dpkg-shlibdeps", system, "-O", inside, cwd=home).removeprefix("shlibs:Depends=")
 
 
 def debian_package(root, version, maintainer, out):
