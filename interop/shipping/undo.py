@@ -155,7 +155,7 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
               f"--cert={ann}", f"--key={ann_key}"]
     server = [] if IS_REAL_TIME else [f"--etcd-compaction-interval={COMPACTION_SECONDS}s"]
     with control_plane(binary, home, store, server, CONTROLLERS, disabled_admission="ServiceAccount") as api:
-        until(lambda: "restorable" in run(binary, "backup", "list", archive, check=False), "the archive's first full copy")
+        until(lambda: "\n  restorable " in run(binary, "backup", "list", archive, check=False), "the archive's first full copy")
         shop = Shop(api, binary, home)
         shop.delete()
         before = contents([api("configmaps", {"metadata": {"name": name}, "data": {"name": name}}) for name in NAMES])

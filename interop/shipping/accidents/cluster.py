@@ -134,5 +134,5 @@ def started(binary: Path, home: Path) -> Iterator[Cluster]:
     """Only the test compacts."""
     run("ip", "link", "set", "lo", "up")
     with control_plane(binary, home, [f"--archive-to={home}/archive"], ["--etcd-compaction-interval=0"], CONTROLLERS, disabled_admission="") as api:
-        until(lambda: "restorable" in run(binary, "backup", "list", home / "archive", check=False), "the archive's first full backup", WAIT_SECONDS)
+        until(lambda: "\n  restorable " in run(binary, "backup", "list", home / "archive", check=False), "the archive's first full backup", WAIT_SECONDS)
         yield Cluster(api, binary, home)

@@ -233,6 +233,9 @@ fn drill_writes_no_backup_and_cannot_claim() {
         ["own", "drill"].map(|it| Host::new(home, it, "prod", &format!("{archive}\n{schedule}")));
     let member = own.start();
     own.save("first");
+    // A scheduled copy may have ended that wait, while the archive has no full backup yet.
+    let archived = || run(home, "archive list saved").unwrap_or_default();
+    wait_until("the archive is restorable", || archived().contains("\n  restorable "));
     let timelines = || fs::read_dir(home.join("saved/timelines")).map_or(0, Iterator::count);
     wait_until("the timeline is recorded", || timelines() > 0);
     member.end(Signal::TERM);

@@ -68,7 +68,7 @@ fn cluster_starts_with_users_and_encrypted_backups() {
     let refusal = ctl(&home, &format!("{app} get greeting")).unwrap_err();
     assert!(refusal.contains("permission denied"), "{refusal}");
     let backups = format!("archive list {}", text(&scratch.path().join("backups")));
-    wait_until("a backup", || run(&home, &backups).is_ok_and(|it| it.contains("restorable")));
+    wait_until("a backup", || run(&home, &backups).is_ok_and(|it| it.contains("\n  restorable ")));
     let save = format!("backup save file://{}", text(&scratch.path().join("backups")));
     assert!(ctl(&home, &save).unwrap_err().contains("are encrypted, and this one would not be"));
     ctl(&home, &format!("{save} --encrypt-to prod/backup.pub")).unwrap();

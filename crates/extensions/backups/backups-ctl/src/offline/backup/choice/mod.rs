@@ -79,6 +79,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     }
     let chosen = chosen.map_err(|refusal| explain(source, wanted.owner, &refusal))?;
     if chosen.is_history {
+        refuse_empty_archive(&own, chosen)?;
         return named_history(source, &chosen.name, goal);
     }
     let copy = named_copy(source, &chosen.name, None)?;
@@ -118,6 +119,22 @@ fn refuse_unreadable_archive(source: &Source, unreadable: &[&(String, String)]) 
     match unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0)) {
         Some((name, why)) => bail!(
             "the archive {name} cannot be read, and may have that restore point ({why}): {WAY_OUT}"
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Names the newest full backup of the same timeline if the archive restores nothing. That backup
+/// is not taken unasked, since the archive shows that the cluster went on after it.
+fn refuse_empty_archive(own: &[&Backup], archive: &Backup) -> Result<()> {
+    let is_beside = |it: &&&Backup| !it.is_history && it.timeline == archive.timeline;
+    let newest = own.iter().filter(is_beside).max_by_key(|it| (it.end.revision, it.end.time_ms));
+    match newest.filter(|_| archive.ranges.is_empty() && archive.timeline.is_some()) {
+        Some(Backup { name, end, .. }) => bail!(
+            "{archive} restores nothing, since its first full backup is not complete. The newest \
+             other backup is of {}, at revision {}: choose it with --copy {name}",
+            shown_time(end.time_ms),
+            end.revision
         ),
         None => Ok(()),
     }

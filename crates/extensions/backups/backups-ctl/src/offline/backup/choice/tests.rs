@@ -110,3 +110,15 @@ fn other_clusters_copy_is_not_taken_by_its_kept_name() {
     assert_eq!(chosen(&shared, None, Some(&foreign.name)), "5");
     assert_eq!(chosen(&source_of(&[foreign]), None, Some("golden")), "5");
 }
+
+#[test]
+fn archive_that_restores_nothing_names_the_newest_copy_of_its_timeline() {
+    let mut source = source_of(&[copy(1, 10, 3), copy(1, 20, 5), copy(2, 30, 6)]);
+    let mut archive = Backup::of_copy(&copy(1, 40, 7));
+    archive.is_history = true;
+    source.inventory.backups.push(archive);
+    assert!(!latest(&source).contains("--copy"), "an archive with a range is taken");
+    source.inventory.backups.last_mut().unwrap().ranges.clear();
+    let refusal = latest(&source);
+    assert!(refusal.ends_with(&format!("--copy {}", copy(1, 20, 5).name)), "{refusal}");
+}
