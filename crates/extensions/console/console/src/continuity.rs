@@ -48,16 +48,15 @@ pub(crate) fn archive_metrics(metrics: &Metrics) -> Option<Arc<ArchiveMetrics>> 
     archives.then(|| metrics.registry.group())
 }
 
-/// This member's share of the archive, which only a leader writes. A figure is null until the
-/// member has archived something.
+/// This member's share of the archive, which only a leader writes. Until the member has archived
+/// something, the ages are null and the revision is 0.
 pub(crate) fn archive(metrics: &Metrics) -> Option<Value> {
     let keys = archive_metrics(metrics)?;
     let regions = metrics.registry.group::<RegionArchiveMetrics>();
     let age = |seconds: &Gauge| age_of(u64::try_from(seconds.get()).ok()?.saturating_mul(1000));
-    let keys_age = age(&keys.until_seconds);
     Some(json!({
-        "revision": keys_age.map(|_| keys.revision.get().to_string()),
-        "age": keys_age,
+        "revision": keys.revision.get().to_string(),
+        "age": age(&keys.until_seconds),
         "regions_age": age(&regions.until_seconds),
     }))
 }
@@ -101,11 +100,11 @@ mod tests {
     }
 
     #[test]
-    fn archive_has_no_figure_until_it_is_written() {
+    fn archive_has_revision_0_and_no_age_until_it_is_written() {
         let metrics = Metrics::default();
         assert_eq!(archive(&metrics), None);
         metrics.subsystems.register(Arc::new(Archive));
-        let unwritten = json!({ "revision": null, "age": null, "regions_age": null });
+        let unwritten = json!({ "revision": "0", "age": null, "regions_age": null });
         assert_eq!(archive(&metrics), Some(unwritten));
 
         let keys = metrics.registry.group::<ArchiveMetrics>();
