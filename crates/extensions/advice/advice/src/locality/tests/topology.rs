@@ -29,6 +29,22 @@ fn quotes_around_a_number_change_nothing() {
 }
 
 #[test]
+fn local_tags_change_nothing() {
+    for (old, new) in [
+        ("ms: 31", "ms: ! 31"),
+        ("ms: 31", "ms: !ms '31'"),
+        ("ms: 31", "ms: 31, megabits: !null null"),
+        ("members: 3", "members: !int '3'"),
+        ("members: 3", "!key members: 3"),
+        ("prefix: /orders/", "prefix: !binary L29yZGVycy8="),
+    ] {
+        let tagged = format!("# Zürich\n{}", EXAMPLE.replace(old, new));
+        assert!(tagged.contains(new));
+        assert_eq!(Topology::parse(tagged.as_bytes()).unwrap(), example(), "{new}");
+    }
+}
+
+#[test]
 fn wrong_file_is_refused_with_line_and_cause() {
     for (old, new, told) in [
         ("name: dallas", "name: washington", "line 7: a second place is called washington"),

@@ -1,7 +1,10 @@
 //! The YAML of a topology file, with the line of each value.
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
+use serde_saphyr::{
+    Spanned,
+    granit_parser::{Event, Parser},
+};
 
 use super::{DataApi, TOPOLOGY_BYTES_MAX, TopologyError};
 
@@ -74,6 +77,32 @@ fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(deserializer).map(Some)
 }
 
+/// Rewrites the local tags that `serde_saphyr` would take for an application's types. One on a
+/// number is dropped, and one such as `!null` becomes the standard `!!null`. Lines stay in place.
+fn with_standard_tags(text: &str) -> String {
+    const TYPES: [&str; 8] = ["binary", "bool", "float", "int", "map", "null", "seq", "str"];
+    let mut rewritten = String::new();
+    let mut copied = 0;
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        let Some(tag) = span.tag_span() else { continue };
+        let Some(start) = tag.start.byte_offset() else { continue };
+        let Some(name) = tag.slice(text).and_then(|tag| tag.strip_prefix('!')) else { continue };
+        let Some(before) = text.get(copied..start) else { continue };
+        let is_local = !name.contains(['!', '<']);
+        let is_number =
+            matches!(&event, Event::Scalar { value, .. } if value.parse::<f64>().is_ok());
+        rewritten.push_str(before);
+        copied = start;
+        if is_local && is_number && name != "binary" {
+            copied += 1 + name.len();
+        } else if TYPES.contains(&name) {
+            rewritten.push('!');
+        }
+    }
+    rewritten.push_str(text.get(copied..).unwrap_or_default());
+    rewritten
+}
+
 pub(super) fn read(bytes: &[u8]) -> Result<File, TopologyError> {
     if bytes.len() > TOPOLOGY_BYTES_MAX {
         let cause = format!("the file has more than {TOPOLOGY_BYTES_MAX} bytes");
@@ -84,9 +113,11 @@ pub(super) fn read(bytes: &[u8]) -> Result<File, TopologyError> {
         let cause = "this is not UTF-8: save the file in that encoding".to_owned();
         TopologyError { line: lines.count() as u64 + 1, cause }
     })?;
-    // A template may put quotes around a number.
-    let options = serde_saphyr::options! { coerce_quoted_scalars: true };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+    let text = with_standard_tags(text);
+    // A template may put quotes around a number, and a tag on a key means nothing.
+    let options =
+        serde_saphyr::options! { coerce_quoted_scalars: true, reject_tagged_field_names: false };
+    serde_saphyr::from_str_with_options(&text, options).map_err(|error| {
         let line = error.location().map_or(1, |location| location.line().max(1));
         let text = error.without_snippet().to_string();
         let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause);
