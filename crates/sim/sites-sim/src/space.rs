@@ -249,12 +249,12 @@ fn changes_of_one_reply_add_up_unless_their_keys_are_not_loaded() {
 }
 
 #[test]
-fn load_of_a_grant_stops_at_three_quarters_until_it_is_revoked() {
+fn load_of_a_grant_stops_at_fifteen_sixteenths_until_it_is_revoked() {
     let mut cache = Cache::new();
     (0..20).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
     cache.parent.apply(1, grant("d/", "a", 0));
     cache.run();
-    assert_eq!(cache.site.count("d/"), 12);
+    assert_eq!(cache.site.count("d/"), 15);
     assert!(cache.room.failure().unwrap().text.contains("the granted prefix \"d/\""));
     cache.parent.apply(1, revoke("d/", false));
     cache.run();
@@ -274,14 +274,12 @@ fn full_site_loads_a_grant_whose_keys_it_has() {
 }
 
 #[test]
-fn lone_grant_loads_up_to_fifteen_sixteenths() {
+fn grant_that_fits_loads_past_three_quarters_beside_other_prefixes() {
     let mut cache = Cache::new();
-    (0..20).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
-    cache.parent.apply(1, SiteChange::Unshare(about("c/", "a")));
-    cache.parent.apply(1, revoke("p/", true));
+    (0..14).for_each(|number| cache.parent.change(other_write(number), 1).unwrap());
     cache.parent.apply(1, grant("d/", "a", 0));
     cache.run();
-    assert_eq!(cache.site.count("d/"), 15);
+    assert_eq!((cache.site.count("d/"), cache.room.failure()), (14, None));
 }
 
 #[test]
@@ -314,10 +312,10 @@ fn small_prefix_has_its_share_of_an_eighth_and_stops_short_of_the_quota() {
     }
 }
 
-/// Large prefixes are shared or granted at any time, and grow without end. The small ones, which
+/// Large prefixes are shared at any time, and grow without end. The small ones, which
 /// may come later, stay below 400 bytes, and the site's own keys below an eighth of its quota.
 #[test]
-fn large_prefixes_stop_neither_small_ones_nor_the_sites_own_puts() {
+fn large_caches_stop_neither_small_ones_nor_the_sites_own_puts() {
     const SMALL: [&str; 3] = ["a/", "c/", "z/"];
     const LARGE: [&str; 2] = ["b/", "x/"];
     for seed in 0..quorate_test_support::cases(12, 60) {
@@ -329,8 +327,7 @@ fn large_prefixes_stop_neither_small_ones_nor_the_sites_own_puts() {
         let mut given = vec!["c/"];
         for step in 0..150 {
             let key = format!("{}{step}", random.one_of(LARGE));
-            // The parent cannot write a prefix that it has granted.
-            let _ = cache.parent.change(KeyWrite::put(key, vec![1; random.index(1_500)]), 1);
+            cache.parent.change(KeyWrite::put(key, vec![1; random.index(1_500)]), 1).unwrap();
             let prefix = random.one_of(["a/", "z/", "b/", "x/"]);
             if random.one_in(10) && !given.contains(&prefix) {
                 given.push(prefix);
@@ -339,10 +336,8 @@ fn large_prefixes_stop_neither_small_ones_nor_the_sites_own_puts() {
                         let write = KeyWrite::put(format!("{prefix}g{number}"), vec![1; 900]);
                         cache.parent.change(write, 1).unwrap();
                     }
-                    cache.parent.apply(1, grant(prefix, "a", 0));
-                } else {
-                    cache.parent.apply(1, SiteChange::Share(about(prefix, "a")));
                 }
+                cache.parent.apply(1, SiteChange::Share(about(prefix, "a")));
             }
             let key = format!("{}{}", random.one_of(SMALL), random.below(4));
             cache.parent.change(KeyWrite::put(key, vec![2; random.index(60)]), 1).unwrap();

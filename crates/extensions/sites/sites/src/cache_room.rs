@@ -6,8 +6,8 @@
 //! says so. None of this is replicated, so it holds at every feature level and under every parent.
 //!
 //! The parent also decides how large a prefix is when it grants it, so that load waits in the same
-//! way. The prefixes' sizes decide which of them waits: a small one may use room that is closed to
-//! the large ones.
+//! way, but later, since it becomes one of the site's own prefixes. A small prefix may use room
+//! that is closed to the large ones.
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
@@ -17,15 +17,15 @@ use quorate_probe::rare;
 use crate::{
     KeyWrite, PrefixHolding, PrefixOffer, SiteBug, SiteSpan, SiteView, SyncReply, SyncRequest,
     health::{LinkFailure, LinkFault, some_of},
-    kept, prefix_end,
+    prefix_end,
     room::{QuotaUse, put_bytes},
     shown, site,
 };
 
-/// One part in this many of a site's quota is closed to the growth of large prefixes. Changes
+/// One part in this many of a site's quota is closed to the growth of large caches. Changes
 /// that do not grow them may use half of that part, until the next compaction.
 const CACHE_RESERVE_PART: u64 = 4;
-/// One part in this many is closed even to a grant that takes its room from no other prefix.
+/// One part in this many is closed to the load of a large grant.
 const GRANT_RESERVE_PART: u64 = 16;
 /// One part in this many is closed even to small prefixes.
 const SMALL_RESERVE_PART: u64 = 32;
@@ -102,8 +102,7 @@ impl CacheRoom {
                 slack: OnceCell::new(),
             };
             let is_whole = if offer.is_owned {
-                let has_claim = prefixes.len() == 1 || kept::was_owned(view, &holdings, offer);
-                room.trim_grant(offer, has_claim)
+                room.trim_grant(offer)
             } else {
                 room.trim_cache(offer, from.as_ref())
             };
@@ -201,9 +200,8 @@ struct PrefixRoom<'a> {
 
 impl PrefixRoom<'_> {
     /// Takes a page that does not fit out of a grant's offer. Returns whether it fitted. Keys that
-    /// the site has already take no room, so a full site gets its own prefix back. A grant
-    /// `has_claim` to the reserve if no other prefix needs that.
-    fn trim_grant(&mut self, offer: &mut PrefixOffer, has_claim: bool) -> bool {
+    /// the site has already take no room, so a full site gets its own prefix back.
+    fn trim_grant(&mut self, offer: &mut PrefixOffer) -> bool {
         let mut bytes = 0;
         let mut replaced = 0;
         for pair in offer.page.iter().flat_map(|page| &page.pairs) {
@@ -213,8 +211,7 @@ impl PrefixRoom<'_> {
                 replaced += put_bytes(&stored);
             }
         }
-        let reserve_part = if has_claim { GRANT_RESERVE_PART } else { CACHE_RESERVE_PART };
-        let fits = self.take(bytes, reserve_part, || replaced);
+        let fits = self.take(bytes, GRANT_RESERVE_PART, || replaced);
         offer.page.take_if(|_| !fits);
         fits
     }

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use quorate_probe::rare;
 
 use crate::{
-    KeptSpan, KeyWrite, LinkState, LoadPage, PrefixHolding, PrefixOffer, RenewalMark, SiteBug,
-    SiteSpace, SiteSpan, SiteView, SyncReply,
+    KeptSpan, KeyWrite, LinkState, LoadPage, PrefixHolding, RenewalMark, SiteBug, SiteSpace,
+    SiteSpan, SiteView, SyncReply,
     record::KEPT,
     space::{load_all, row_key, save},
 };
@@ -32,16 +32,6 @@ pub(crate) fn with_keys(view: &dyn SiteView) -> Vec<KeptSpan> {
 /// The kept spans that the site owned. One without keys may stand for deletions.
 pub(crate) fn owned(view: &dyn SiteView) -> Vec<SiteSpan> {
     all(view).into_iter().filter(|kept| kept.is_complete).map(|kept| kept.span).collect()
-}
-
-/// Whether `offer` gives the site a prefix back that it owned before a restore.
-pub(crate) fn was_owned(
-    view: &dyn SiteView,
-    holdings: &[PrefixHolding],
-    offer: &PrefixOffer,
-) -> bool {
-    let compared = holdings.iter().flat_map(|held| &held.whole_spans);
-    all(view).iter().chain(compared).any(|it| it.is_complete && it.span.overlaps(&offer.prefix))
 }
 
 /// Whether `key` is kept, and its lease still counts.
