@@ -47,22 +47,27 @@ impl Site {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(home.path().join("ca"), params.self_signed(&key).unwrap().pem()).unwrap();
         let site = Self { home, ca: Issuer::new(params, key) };
+        site.revoke("revoked");
+        site.issue("member", HOSTS, &[]);
+        site
+    }
+
+    /// Writes a revocation list that has only the certificate `name`.
+    fn revoke(&self, name: &str) {
         let list = CertificateRevocationListParams {
             this_update: date_time_ymd(2020, 1, 1),
             next_update: date_time_ymd(4000, 1, 1),
             crl_number: 1.into(),
             issuing_distribution_point: None,
             revoked_certs: vec![RevokedCertParams {
-                serial_number: SerialNumber::from_slice(b"revoked"),
+                serial_number: SerialNumber::from_slice(name.as_bytes()),
                 revocation_time: date_time_ymd(2020, 1, 1),
                 reason_code: None,
                 invalidity_date: None,
             }],
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        fs::write(site.path("crl"), list.signed_by(&site.ca).unwrap().der()).unwrap();
-        site.issue("member", HOSTS, &[]);
-        site
+        fs::write(self.path("crl"), list.signed_by(&self.ca).unwrap().der()).unwrap();
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -231,6 +236,28 @@ fn ghsa_3wh4_j44w_pg92_a_revoked_certificate_opens_no_listener() {
         }
         assert!(site.inquire(&good).is_ok() && site.inquire(&revoked).is_err());
     }
+}
+
+#[test]
+fn revocation_closes_only_the_open_connections_of_that_client() {
+    const OK: &str = "HTTP/1.1 200";
+    let site = Site::new();
+    let address = format!("127.0.0.1:{}", free_ports());
+    let mut member = site.alone(&format!("https://{address}"), "");
+    let [good, leaked] = ["good", "leaked"].map(|name| {
+        let config = Tls::open(site.issue(name, HOSTS, &[])).unwrap().client();
+        let tls = ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
+        let mut stream = StreamOwned::new(tls, connect(&address));
+        stream.write_all(b"GET /version HTTP/1.1\r\n\r\n").unwrap();
+        let mut status = [0; OK.len()];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(status.as_slice(), OK.as_bytes());
+        stream
+    });
+    site.revoke("leaked");
+    lines_until(&mut member.stderr, "closed a connection whose certificate is revoked");
+    assert!(!exchange(leaked, "GET /version", "").contains(OK));
+    assert!(exchange(good, "GET /version", "").contains(OK));
 }
 
 #[test]

@@ -178,6 +178,8 @@ struct State {
     last_usable: Arc<verifier::Verifier>,
     dated: Vec<DatedItem>,
     looked_at: Instant,
+    /// The number of times that changed files were read.
+    reloads: u64,
     /// The first name that each member was known by.
     member_names: BTreeMap<u64, String>,
 }
@@ -200,8 +202,8 @@ impl Tls {
         let dated = files.dated(&config);
         let looked_at = Instant::now();
         let last_usable = Arc::clone(&sides.verifier);
-        let state =
-            State { files, sides, last_usable, dated, looked_at, member_names: BTreeMap::new() };
+        let member_names = BTreeMap::new();
+        let state = State { files, sides, last_usable, dated, looked_at, reloads: 0, member_names };
         state.log_problems();
         Ok(Self { config, builder, link_layer: None, state: Mutex::new(state) })
     }
@@ -252,6 +254,12 @@ impl Tls {
     pub fn is_revoked(&self, chain: &[CertificateDer<'_>]) -> bool {
         let verifier = || self.with_state(|state| Arc::clone(&state.last_usable));
         self.config.crl_file.is_some() && verifier().trust.is_revoked(chain)
+    }
+
+    /// A number that changes whenever the answers of [`Self::is_revoked`] may have changed. `None`
+    /// without a file of revocation lists.
+    pub fn revocations_version(&self) -> Option<u64> {
+        self.config.crl_file.is_some().then(|| self.with_state(|state| state.reloads))
     }
 
     /// Records members' ids and names. The first name stays, since members publish their own.
@@ -310,6 +318,7 @@ impl Tls {
         if state.looked_at.elapsed() >= LOOK_INTERVAL {
             state.looked_at = Instant::now();
             if state.files.refresh() {
+                state.reloads += 1;
                 state.sides = self.builder.build(&self.config, &state.files);
                 if state.sides.verifier.trust.unusable_revocations().is_none() {
                     state.last_usable = Arc::clone(&state.sides.verifier);

@@ -1,16 +1,15 @@
-//! TLS handshakes, which precede a connection's first request.
+//! TLS handshakes, which precede a connection's first request, and later revocations.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{future::pending, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_tls::Tls;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    time::Instant,
-    time::timeout,
+    time::{Instant, sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, rustls::pki_types::CertificateDer};
 
 use super::listen::{LogThrottle, Security};
 use crate::{
@@ -20,6 +19,11 @@ use crate::{
 
 /// The first byte that a TLS client sends: the type of a handshake record. Source: RFC 8446, 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
+/// An open connection looks for new revocation lists this often.
+const REVOCATION_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A client's certificates. Empty if it has none, or if the port has no revocation lists.
+pub(super) type RevocableChain = Vec<CertificateDer<'static>>;
 
 /// A connection of any kind.
 pub trait ClientSocket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -68,7 +72,7 @@ impl Handshaker {
         socket: Box<dyn ClientSocket>,
         remote: Option<SocketAddr>,
         role: ListenerRole,
-    ) -> io::Result<(Box<dyn ClientSocket>, ClientInfo)> {
+    ) -> io::Result<(Box<dyn ClientSocket>, ClientInfo, RevocableChain)> {
         self.in_time(self.handshake(socket, remote, role)).await.inspect_err(|error| {
             if let Some(count) = self.failures.lock().due_count(Instant::now()) {
                 let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -84,7 +88,7 @@ impl Handshaker {
         socket: Box<dyn ClientSocket>,
         remote: Option<SocketAddr>,
         role: ListenerRole,
-    ) -> io::Result<(Box<dyn ClientSocket>, ClientInfo)> {
+    ) -> io::Result<(Box<dyn ClientSocket>, ClientInfo, RevocableChain)> {
         let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("TLS is not set up"))?;
         let acceptor = TlsAcceptor::from(tls.server().map_err(io::Error::other)?);
         let stream = acceptor.accept(socket).await?;
@@ -97,10 +101,27 @@ impl Handshaker {
         let certificate = certificates.and_then(<[_]>::first).cloned();
         let name = certificate.as_ref().and_then(quorate_tls::common_name);
         let common_name = name.filter(|name| !name.is_empty()).map(Arc::from);
-        Ok((
-            Box::new(stream),
-            ClientInfo { role, remote, is_secure: true, certificate, common_name },
-        ))
+        let info = ClientInfo { role, remote, is_secure: true, certificate, common_name };
+        let revocable = certificates.filter(|_| tls.revocations_version().is_some());
+        let chain = revocable.unwrap_or_default().to_vec();
+        Ok((Box::new(stream), info, chain))
+    }
+
+    /// Resolves when `chain` has been revoked.
+    pub(super) async fn revoked(&self, chain: &[CertificateDer<'static>]) {
+        let Some(tls) = self.tls.as_ref().filter(|_| !chain.is_empty()) else {
+            return pending().await;
+        };
+        // The lists may have changed during the handshake.
+        let mut checked = None;
+        loop {
+            let version = tls.revocations_version();
+            if version != checked && tls.is_revoked(chain) {
+                return;
+            }
+            checked = version;
+            sleep(REVOCATION_INTERVAL).await;
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A serving thread: its connections, and how they end.
 
-use std::{io, sync::Arc};
+use std::{io, pin::pin, sync::Arc};
 
 use tokio::{
     net::{TcpStream, UnixStream},
@@ -110,11 +110,22 @@ async fn serve(
         }
         AcceptedStream::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
     };
-    let (socket, info) = if security == Security::Plain {
-        (socket, ClientInfo::plain(role, remote))
+    let (socket, info, chain) = if security == Security::Plain {
+        (socket, ClientInfo::plain(role, remote), Vec::new())
     } else {
         handshaker.accept(socket, remote, role).await?
     };
-    server.serve(socket, info, Some(slot), stop).await;
+    let common_name = info.common_name.clone();
+    let served = pin!(server.serve(socket, info, Some(slot), stop));
+    tokio::select! {
+        // First, so that a busy client cannot use up the task's turn before the check.
+        biased;
+        () = handshaker.revoked(&chain) => {
+            let remote = remote.map(tracing::field::display);
+            let common_name = common_name.as_deref();
+            tracing::warn!(remote, common_name, "closed a connection whose certificate is revoked");
+        }
+        () = served => {}
+    }
     Ok(())
 }
