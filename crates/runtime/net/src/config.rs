@@ -24,8 +24,8 @@ pub struct Config {
     pub listen: Vec<String>,
     /// The other members and their `host:port`. Host names are resolved again at every dial.
     pub peers: BTreeMap<NodeId, String>,
-    /// The TLS settings for `https://` and `unixs://` addresses. Without them all connections are
-    /// plain.
+    /// The TLS settings for `https://` and `unixs://` addresses. Without them such a peer is not
+    /// reached.
     pub tls: Option<Arc<Tls>>,
     /// Size and time limits that hold for every peer.
     pub limits: Limits,

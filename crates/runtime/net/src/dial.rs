@@ -31,7 +31,7 @@ use crate::{
     peer_connection::Waiting,
     queue::Taken,
     refusals::Unauthentic,
-    scheme::{dial_by_scheme, is_hang_up},
+    scheme::{check_scheme, dial_by_scheme, is_hang_up},
     shared::{Peer, Shared},
     slow_link::{NO_COMPRESSION_PONG, SlowLink},
     stats::Counters,
@@ -163,6 +163,7 @@ fn dial_with(
     let limits = &shared.config.limits;
     let socket = connect(address, limits.handshake_wait).map_err(DialError::Connect)?;
     let tls = security.apply(shared.config.tls.as_deref());
+    check_scheme(address, tls.is_some()).map_err(DialError::Tls)?;
     let stream = PeerStream::dial(socket, host_of(address), tls, limits.handshake_wait)
         .map_err(DialError::Tls)?;
     shared

@@ -13,7 +13,7 @@ use crate::{
     address::{Security, connect, host_of},
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, HandshakeResult, Hello, Welcome},
-    scheme::{dial_by_scheme, is_hang_up},
+    scheme::{check_scheme, dial_by_scheme, is_hang_up},
     stream::{PeerStream, Tls},
     wire,
 };
@@ -86,6 +86,7 @@ pub(crate) fn introduce(
     let failed = |source| InquiryError::Io { address: address.to_owned(), source };
     let attempt = |security: Security| {
         let socket = connect(address, patience)?;
+        check_scheme(address, tls.is_some())?;
         PeerStream::dial(socket, host_of(address), security.apply(tls), patience)
     };
     let is_plain = |error: &io::Error, _| is_hang_up(error);

@@ -1,8 +1,8 @@
 //! Whether a peer is dialled under TLS, while a cluster moves between `http` and `https`.
 //!
-//! A peer listed under `https` is never dialled in the clear by a member that has TLS. A peer
-//! listed under `http` may have moved already: its URL was not updated yet, or this member has not
-//! applied the update. So both ways are tried, the likelier one first.
+//! A peer listed under `https` is never dialled in the clear. A peer listed under `http` may have
+//! moved already: its URL was not updated yet, or this member has not applied the update. So both
+//! ways are tried, the likelier one first.
 
 use std::io;
 
@@ -25,6 +25,17 @@ pub(crate) fn dial_by_scheme<T, E>(
     };
     attempt(first)
         .or_else(|error| if is_other_way(&error, first) { attempt(second) } else { Err(error) })
+}
+
+/// Fails if `address` asks for TLS, and the connection would have none.
+pub(crate) fn check_scheme(address: &str, has_tls: bool) -> io::Result<()> {
+    if has_tls || Security::of(address) == Plain {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "the peer's URL needs TLS, and this member has no usable peer TLS files: restart it with \
+         them, or give the peer an http URL",
+    ))
 }
 
 /// Whether a TLS handshake ended as it does at a plain listener: closed without an alert. A refused

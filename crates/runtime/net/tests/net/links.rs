@@ -129,6 +129,23 @@ fn peer_listed_under_https_is_never_dialled_in_the_clear() {
     }
 }
 
+#[test]
+fn member_without_tls_sends_nothing_to_an_https_peer() {
+    let (mute, address) = listener();
+    let url = format!("https://{address}");
+    let (own, _) = listener();
+    let (_elsewhere, first_address) = listener();
+    let one = start(ONE, own, (TWO, first_address), limits());
+    one.transport.meet(&[(NodeId(3), url)].into()).unwrap();
+    for attempt in mute.incoming().take(4) {
+        assert_eq!(attempt.unwrap().read(&mut [0]).unwrap(), 0);
+    }
+    one.transport.serve_member_list(|_| b"roster".to_vec());
+    let own_address = one.transport.addresses()[0];
+    inquire(&own_address.to_string(), None, None, PATIENCE).unwrap();
+    inquire(&format!("https://{own_address}"), None, None, PATIENCE).unwrap_err();
+}
+
 /// The messages are small and similar to each other.
 #[test]
 fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
