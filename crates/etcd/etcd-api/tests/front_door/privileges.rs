@@ -110,7 +110,7 @@ fn cases() -> Vec<Case> {
     };
     let of_standby = |call| Case::new(Method::StandbyCall, Needed::Root, &standby(call));
     let of_timeline = |claims| {
-        let request = TimelineRequest { claims, saves_users: !claims };
+        let request = TimelineRequest { claims, saves_users: !claims, counts_start: false };
         Case::new(Method::TimelineCall, Needed::Root, &request)
     };
     let setting = SettingRequest { name: "any".into(), replace: Some(Setting::default()) };

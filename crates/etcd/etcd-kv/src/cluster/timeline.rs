@@ -73,6 +73,9 @@ pub struct TimelineRequest {
     /// Whether the member's schedule is to save a backup, unless one has the present users.
     #[prost(bool, tag = "2")]
     pub saves_users: bool,
+    /// Whether the member is to count a start, for a caller that has saved a backup.
+    #[prost(bool, tag = "3")]
+    pub counts_start: bool,
 }
 
 /// The answer to a [`TimelineRequest`].

@@ -110,12 +110,12 @@ impl CopyUpload {
     }
 
     /// Stores `backup` and reads it back. `facts` has its cluster, revision and times, and `start`
-    /// is that of a running member.
+    /// asks a running member for a new start.
     pub(crate) fn store(
         self,
         backup: &WholeBackup,
         facts: FullCopy,
-        start: Option<MemberStart>,
+        start: impl FnOnce() -> Option<MemberStart>,
     ) -> Result<SavedCopy> {
         let Self { url, keep } = self;
         let target = url.open()?;
@@ -163,14 +163,14 @@ fn record_timeline(
     target: &dyn Target,
     timeline: &Timeline,
     is_serving: bool,
-    start: Option<MemberStart>,
+    start: impl FnOnce() -> Option<MemberStart>,
 ) -> Result<()> {
     let mut ledger = Ledger::read(target)?;
     ledger.put(target, Record::of(timeline.clone()))?;
     for dispute in ledger.disputes(timeline).into_iter().filter(|_| is_serving) {
         ledger.put(target, dispute)?;
     }
-    start.map_or(Ok(()), |start| ledger.put_start(target, timeline, start))?;
+    ledger.put_start(target, timeline, start)?;
     if ledger.is_split(timeline.id) {
         output::complain(
             "Warning: a cluster with copies of the same disks has saved backups here too, so a \

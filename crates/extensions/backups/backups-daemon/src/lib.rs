@@ -35,7 +35,7 @@ pub use crate::{
 use crate::{
     archive::{ArchiveTask, DirectoryFacts, OwnCluster},
     mounts::Mounts,
-    timeline::{Cluster, RaftCluster},
+    timeline::{Cluster, RaftCluster, StartCounter},
 };
 
 /// The extension `backups`.
@@ -58,17 +58,18 @@ impl Extension for Backups {
             token: timeline::stated_token(&process.config),
         }));
         let early = Arc::default();
+        let start = Arc::new(StartCounter::new(process));
         let mut archive = None;
         if !handle.membership().me.is_witness() {
             archive =
                 archive::begin(process, handle, &cluster, directory).context("use --archive-to")?;
-            let keeper = timeline::begin(process, &cluster, &early, attachments);
+            let keeper = timeline::begin(process, &cluster, &early, &start, attachments);
             process.observers.push(keeper.context("use --backup-dir")?);
         }
         let retention_record =
             archive::maintain_retention_record(process, handle, archive.as_ref())?;
         process.observers.extend(retention_record);
-        member.add_part(Box::new(ArchivePart { archive, cluster, early, runtime }));
+        member.add_part(Box::new(ArchivePart { archive, cluster, early, start, runtime }));
         Ok(())
     }
 }
@@ -116,9 +117,10 @@ impl DaemonExtension for Backups {
     fn before_ports(&self, member: &mut Member, _: &Settings) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = &member.process;
         watch(config, metrics)?;
-        let ArchivePart { cluster, early, .. } = member.part().context("start the member")?;
+        let ArchivePart { cluster, early, start, .. } =
+            member.part().context("start the member")?;
         let store = member.attachments.layers.get().cloned();
-        scheduled::begin(config, &member.handle, cluster, early, metrics, store)
+        scheduled::begin(config, &member.handle, cluster, early, start, metrics, store)
             .context("use --backup-dir")
     }
 
@@ -129,10 +131,13 @@ impl DaemonExtension for Backups {
         watch(config, metrics)?;
         let cluster = Arc::new(Cluster::Bft(handle.clone()));
         let early = Arc::default();
-        let keeper = timeline::begin(member.process, &cluster, &early, &mut member.attachments);
+        let start = Arc::new(StartCounter::new(member.process));
+        let keeper =
+            timeline::begin(member.process, &cluster, &early, &start, &mut member.attachments);
         // The task runs for as long as the client port has this layer.
         member.attachments.layers.insert(Arc::new(keeper.context("use --backup-dir")?));
-        scheduled::begin_bft(config, handle, &cluster, &early, metrics).context("use --backup-dir")
+        scheduled::begin_bft(config, handle, &cluster, &early, &start, metrics)
+            .context("use --backup-dir")
     }
 }
 
@@ -149,6 +154,7 @@ struct ArchivePart {
     archive: Option<ArchiveTask>,
     cluster: Arc<Cluster>,
     early: Arc<scheduled::EarlyBackup>,
+    start: Arc<StartCounter>,
     runtime: Runtime,
 }
 

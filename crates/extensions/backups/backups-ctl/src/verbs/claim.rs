@@ -14,7 +14,8 @@ use tokio::task::spawn_blocking;
 use super::whole_backup::{at, endpoint_of};
 use crate::upload::location;
 
-const CLAIM: TimelineRequest = TimelineRequest { claims: true, saves_users: false };
+const CLAIM: TimelineRequest =
+    TimelineRequest { claims: true, saves_users: false, counts_start: false };
 
 /// Claims `repository` from this machine, or else has each member claim its own.
 pub(super) async fn run(session: &Session, repository: Option<PathBuf>) -> Result<(), CliError> {

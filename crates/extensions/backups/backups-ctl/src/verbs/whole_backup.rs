@@ -33,7 +33,7 @@ use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_host::wall_clock_ms;
 use quorate_tikv_ctl::dialer;
 use quorate_vfs::RealVfs;
-use tokio::task::spawn_blocking;
+use tokio::{sync::oneshot, task::spawn_blocking};
 
 use crate::{
     encryption::{Encrypt, save_snapshot},
@@ -92,15 +92,34 @@ async fn save_copy(
     let upload = upload.await.context("check the target")??;
     let staging = staging_dir()?;
     let dir = staging.path().join("backup");
-    let Saved { backup, facts, start, keys_key, mut stop } =
+    let Saved { backup, facts, keys_key, mut stop } =
         Box::pin(save(session, &dir, recipients.as_ref(), pace)).await?;
+    // The upload asks for the member's start once it has listed those in the repository.
+    let (ask, asked) = oneshot::channel::<oneshot::Sender<Option<MemberStart>>>();
+    let start = move || -> Option<MemberStart> {
+        let (answer, answered) = oneshot::channel();
+        ask.send(answer).ok()?;
+        answered.blocking_recv().ok()?
+    };
     let stored = spawn_blocking(move || {
         let keys = backup.file(BackupPart::Keys).context("the backup lacks etcd's keys")?;
         let facts = with_facts_of(&keys, keys_key.as_ref(), facts);
         upload.store(&backup, facts.context("read etcd's keys back")?, start)
     });
-    session
-        .show(&stop.cancels(async { Ok(stored.await.context("store the full backup")??) }).await?)
+    let copy = stop.cancels(async {
+        if let Ok(answer) = asked.await {
+            // The upload waits for the answer, so it is still there.
+            _ = answer.send(next_start(session).await);
+        }
+        Ok(stored.await.context("store the full backup")??)
+    });
+    session.show(&Box::pin(copy).await?)
+}
+
+/// Has a member count a start; `None` if it tells none, as earlier releases do.
+async fn next_start(session: &Session) -> Option<MemberStart> {
+    let request = TimelineRequest { counts_start: true, ..TimelineRequest::default() };
+    MemberStart::from_reply(&session.unary(&request).await.ok()?.start)
 }
 
 /// Adds the facts in a file of etcd's keys. A snapshot's stream states none of them.
@@ -133,8 +152,6 @@ struct Saved {
     backup: WholeBackup,
     /// Its cluster and its times.
     facts: FullCopy,
-    /// That of a member; `None` if it tells none.
-    start: Option<MemberStart>,
     /// Reads the encrypted file of etcd's keys back.
     keys_key: Option<ReadBackKey>,
     /// The signals, which no longer end the process by themselves.
@@ -149,8 +166,7 @@ async fn save(
 ) -> Result<Saved, CliError> {
     let (cluster_id, endpoints) = all_endpoints(session).await?;
     // A member that has just started records its timeline first. Earlier releases lack the call.
-    let start = session.unary(&TimelineRequest::default()).await.unwrap_or_default().start;
-    let start = MemberStart::from_reply(&start);
+    _ = session.unary(&TimelineRequest::default()).await;
     // From here on a signal removes the draft.
     let mut stop = StopSignals::listen()?;
     let mut draft = WholeBackupDraft::begin(directory, recipients.is_some())?;
@@ -182,7 +198,7 @@ async fn save(
         }
     }
     facts.ended_ms = wall_clock_ms();
-    Ok(Saved { backup: draft.publish()?, facts, start, keys_key, stop })
+    Ok(Saved { backup: draft.publish()?, facts, keys_key, stop })
 }
 
 pub(super) fn at(session: &Session, endpoints: Vec<String>) -> Session {

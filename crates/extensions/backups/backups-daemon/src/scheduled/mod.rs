@@ -27,11 +27,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{OwnCluster, timeline::Cluster};
+use crate::{
+    OwnCluster,
+    timeline::{Cluster, StartCounter},
+};
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
-use quorate_archive_target::Directory;
+use quorate_archive_target::{Directory, Target};
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_archive::lineage::{LOOSE_FILES_FOLDER, Ledger};
@@ -132,6 +135,7 @@ pub(super) fn begin(
     handle: &Handle,
     cluster: &Arc<Cluster>,
     early: &Arc<EarlyBackup>,
+    start: &Arc<StartCounter>,
     metrics: &Arc<Metrics>,
     store: Option<LocalDialer>,
 ) -> anyhow::Result<()> {
@@ -158,6 +162,7 @@ pub(super) fn begin(
         saves_regions: regions_keep.is_some() && url.is_none(),
         cluster: Arc::clone(cluster),
         early: Arc::clone(early),
+        start: Arc::clone(start),
         plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
@@ -180,6 +185,7 @@ pub(super) fn begin_bft(
     handle: &BftHandle,
     cluster: &Arc<Cluster>,
     early: &Arc<EarlyBackup>,
+    start: &Arc<StartCounter>,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
     let dir = crate::schedule(config).dir.clone().filter(|_| !cluster.is_drill());
@@ -196,6 +202,7 @@ pub(super) fn begin_bft(
         saves_regions: false,
         cluster: Arc::clone(cluster),
         early: Arc::clone(early),
+        start: Arc::clone(start),
         plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
@@ -249,6 +256,7 @@ struct Freshness<M = Handle> {
     saves_regions: bool,
     cluster: Arc<Cluster>,
     early: Arc<EarlyBackup>,
+    start: Arc<StartCounter>,
     plain_directory: Option<PlainDirectory>,
     newest: Mutex<Newest>,
 }
@@ -315,6 +323,22 @@ impl<M: SavedMember> Freshness<M> {
             thread::sleep(SERVING_PAUSE);
         }
         runtime.block_on(self.cluster.for_backup())
+    }
+
+    /// Counts a start for the next backup and leaves it in `target`, so that a clone of this
+    /// process shows there. The backup goes on after a failure.
+    fn leave_start(
+        &self,
+        runtime: &tokio::runtime::Runtime,
+        target: &dyn Target,
+        timeline: Option<&Timeline>,
+    ) {
+        let Some(own) = timeline else { return };
+        runtime.block_on(self.start.renew(&self.cluster));
+        let put = |mut ledger: Ledger| ledger.put_start(target, own, || self.start.latest());
+        if let Err(error) = Ledger::read(target).and_then(put) {
+            tracing::debug!(%error, "the start was not recorded");
+        }
     }
 
     fn fail(&self, part: BackupPart, why: String) {
@@ -384,6 +408,7 @@ impl<M: SavedMember> Backups<M> {
         let timeline = self.freshness.timeline(&self.runtime)?;
         // This creates the directory.
         self.dir.newest_seconds()?;
+        self.freshness.leave_start(&self.runtime, &self.records(), timeline.as_ref());
         let rotation = Rotation::begin(&self.dir.dir, self.dir.series, timeline)?;
         let seconds = rotation.seconds(seconds);
         let reader = handle.reader();

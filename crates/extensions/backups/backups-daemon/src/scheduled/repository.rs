@@ -117,6 +117,7 @@ impl<M: SavedMember> CopySchedule<M> {
         runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
         let timeline = self.timeline(&runtime)?;
         self.check_encryption(timeline.as_ref())?;
+        self.freshness.leave_start(&runtime, &self.target, timeline.as_ref());
         let has_stores = self.config.data_dir.join(PENDING_REGIONS).exists()
             || handle.reader().unfinished_restore().loader.is_some()
             || !matches!(handle.reader().store_table(), Ok(None))

@@ -27,8 +27,11 @@ use quorate_etcd_kv::{Timeline, TimelineReply, TimelineRequest};
 use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Moment, Runtime};
 
-pub(crate) use self::cluster::{Cluster, RaftCluster};
-use self::{repository::Repository, start::StartCounter};
+use self::repository::Repository;
+pub(crate) use self::{
+    cluster::{Cluster, RaftCluster},
+    start::StartCounter,
+};
 use crate::scheduled::EarlyBackup;
 
 /// The pause between two looks at the replicated state, before and after the timeline is recorded.
@@ -64,6 +67,7 @@ pub(crate) fn begin(
     process: &Process,
     cluster: &Arc<Cluster>,
     early: &Arc<EarlyBackup>,
+    start: &Arc<StartCounter>,
     attachments: &mut Attachments,
 ) -> anyhow::Result<quorate_tasks::Task> {
     let schedule = crate::schedule(&process.config);
@@ -71,7 +75,7 @@ pub(crate) fn begin(
         runtime: process.ports.runtime.clone(),
         cluster: Arc::clone(cluster),
         repositories: Repository::all(&process.ports, schedule)?.into(),
-        start: Arc::new(StartCounter::new(process)),
+        start: Arc::clone(start),
         token: stated_token(&process.config),
         early: schedule.dir.as_ref().map(|_| Arc::clone(early)),
         encrypt_to: schedule.encrypt_to.clone(),
@@ -117,9 +121,9 @@ impl Keeper {
 
     async fn look(&self) {
         for repository in &*self.repositories {
-            let start = self.start.get(&self.cluster).await;
+            self.start.begin(&self.cluster).await;
             // The archive and the schedule report a repository that fails.
-            if let Err(error) = repository.look(&self.cluster, &self.token, start).await {
+            if let Err(error) = repository.look(&self.cluster, &self.token, &self.start).await {
                 tracing::debug!(error = format!("{error:#}"), "the timelines were not compared");
             }
         }
@@ -145,10 +149,12 @@ impl Keeper {
         outcome
     }
 
-    async fn describe(&self) -> anyhow::Result<TimelineReply> {
+    async fn describe(&self, counts_start: bool) -> anyhow::Result<TimelineReply> {
         let timeline = self.cluster.record().await?;
-        let start = if timeline.is_some() { self.start.get(&self.cluster).await } else { None };
-        let start = start.map_or_default(|it| it.encode_to_vec());
+        if timeline.is_some() && counts_start {
+            self.start.renew(&self.cluster).await;
+        }
+        let start = self.start.latest().map_or_default(|it| it.encode_to_vec());
         Ok(TimelineReply { timeline, start, ..TimelineReply::default() })
     }
 
@@ -197,7 +203,7 @@ impl TimelineLayer for Keeper {
             } else if request.saves_users {
                 self.save_users().await
             } else {
-                self.describe().await
+                self.describe(request.counts_start).await
             };
             reply.map_err(|error| ServerError::Refused(format!("{error:#}")))
         })

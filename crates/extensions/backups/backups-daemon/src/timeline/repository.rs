@@ -19,11 +19,11 @@ use quorate_etcd_archive::{
     ScheduledFile,
     codes::BACKUP_RIVAL,
     descriptions::DescriptionName,
-    lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, MemberStart, Record, RecordCache, Standing},
+    lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing},
 };
 use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Timeline, TimelineId};
 
-use super::Cluster;
+use super::{Cluster, StartCounter};
 use crate::{
     BackupSchedule,
     archive::{bounded, open_target},
@@ -132,10 +132,10 @@ impl Repository {
         &self,
         cluster: &Cluster,
         token: &str,
-        start: Option<MemberStart>,
+        starts: &StartCounter,
     ) -> Result<()> {
         let target = &*self.target();
-        let mut conflict = self.conflict(target, cluster, token, start)?;
+        let mut conflict = self.conflict(target, cluster, token, starts)?;
         if conflict.is_some() {
             // A member that lags may know an earlier timeline, and one without a quorum serves no
             // client, so neither is a reason to refuse a restore.
@@ -143,7 +143,7 @@ impl Repository {
             if let Some(split) = conflict.and_then(|it| it.split) {
                 cluster.fork(split).await?;
             }
-            conflict = self.conflict(target, cluster, token, start)?;
+            conflict = self.conflict(target, cluster, token, starts)?;
         }
         *self.finding.lock() = conflict.as_ref().map(|it| it.finding.clone());
         let Some(Conflict { mut ledger, disputes, .. }) = conflict else { return Ok(()) };
@@ -155,7 +155,7 @@ impl Repository {
         target: &dyn Target,
         cluster: &Cluster,
         token: &str,
-        start: Option<MemberStart>,
+        starts: &StartCounter,
     ) -> Result<Option<Conflict>> {
         let timeline = cluster.current()?;
         let mut ledger = self.cache.lock().read(target)?;
@@ -170,7 +170,11 @@ impl Repository {
             return Ok(has_rival.then(|| Conflict::of(finding)));
         };
         ledger.put(target, Record::of(own.clone()))?;
-        start.map_or(Ok(()), |start| ledger.put_start(target, &own, start))?;
+        if let Some(start) = starts.latest()
+            && !start.is_newest_in(target, own.id)?
+        {
+            ledger.put_start(target, &own, || starts.latest())?;
+        }
         if ledger.is_split(own.id) {
             let finding = finding(SPLIT).with_remedy(SPLIT_REMEDY);
             return Ok(Some(Conflict { split: Some(own.id), ..Conflict::of(finding) }));

@@ -7,48 +7,60 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use quorate_assembly::Process;
 use quorate_etcd_archive::lineage::MemberStart;
 use quorate_tasks::Runtime;
 use quorate_vfs::{RealVfs, Vfs};
-use tokio::sync::Mutex;
 
 use super::Cluster;
 
 const FILE: &str = "starts";
 const DRAFT: &str = "starts.new";
 
-/// Counts this process's start when it is first asked for.
+/// Counts this process's start when it is first asked for, and another for each full backup.
 #[derive(Debug)]
-pub(super) struct StartCounter {
+pub(crate) struct StartCounter {
     runtime: Runtime,
     data_dir: PathBuf,
-    counted: Mutex<Option<MemberStart>>,
+    /// Held while a start is counted.
+    counting: tokio::sync::Mutex<()>,
+    latest: Mutex<Option<MemberStart>>,
 }
 
 impl StartCounter {
-    pub(super) fn new(process: &Process) -> Self {
+    pub(crate) fn new(process: &Process) -> Self {
         Self {
             runtime: process.ports.runtime.clone(),
             data_dir: process.config.data_dir.clone(),
-            counted: Mutex::default(),
+            counting: tokio::sync::Mutex::default(),
+            latest: Mutex::default(),
         }
     }
 
-    /// This start, once its number is durable. `None` while it cannot be counted.
-    pub(super) async fn get(&self, cluster: &Cluster) -> Option<MemberStart> {
+    /// The newest start whose number is durable.
+    pub(crate) fn latest(&self) -> Option<MemberStart> {
+        self.latest.lock().clone()
+    }
+
+    /// Counts the first start of this process, unless that is done.
+    pub(super) async fn begin(&self, cluster: &Cluster) {
+        if self.latest().is_none() {
+            self.renew(cluster).await;
+        }
+    }
+
+    /// Counts another start. If that fails, as on a full disk, the last one stands.
+    pub(crate) async fn renew(&self, cluster: &Cluster) {
         if self.runtime.is_simulated() || !cluster.serves() {
-            return None;
+            return;
         }
-        let mut counted = self.counted.lock().await;
-        if counted.is_none() {
-            match self.count(cluster).await {
-                Ok(start) => *counted = Some(start),
-                Err(error) => tracing::debug!(error = format!("{error:#}"), "count the start"),
-            }
+        let _counting = self.counting.lock().await;
+        match self.count(cluster).await {
+            Ok(start) => *self.latest.lock() = Some(start),
+            Err(error) => tracing::debug!(error = format!("{error:#}"), "count the start"),
         }
-        *counted
     }
 
     async fn count(&self, cluster: &Cluster) -> Result<MemberStart> {
@@ -59,7 +71,12 @@ impl StartCounter {
         let job = self.runtime.spawn_blocking("start", move || next_serial(&dir, now_ms));
         let serial = job.context("start a thread")?.await.context("a panic")??;
         let (member, overlap) = cluster.member_and_overlap()?;
-        Ok(MemberStart { member, serial, nonce: self.runtime.random(), overlap })
+        // A clone of the memory shares this process's generator, and for a while the kernel's.
+        let nonce = RealVfs.random()? ^ now_ms;
+        let start = MemberStart { member, serial, nonce, overlap, earlier: Vec::new() };
+        let Some(last) = self.latest() else { return Ok(start) };
+        ensure!(serial > last.serial, "the file `{FILE}` has gone back");
+        Ok(start.after(last))
     }
 }
 

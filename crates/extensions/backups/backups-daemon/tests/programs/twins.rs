@@ -1,6 +1,6 @@
 //! Two clusters with the same ids: a clone on copied blocks, and a restore that was repeated.
 
-use std::{fs, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use quorate_test_support::{wait_for, wait_until};
 use rustix::process::Signal;
@@ -68,6 +68,31 @@ fn clone_on_copied_blocks_is_noticed_when_the_original_returns() {
         drop(member);
         let _last = last.start();
         assert_ne!(last.value(), "astray");
+    }
+}
+
+/// Two continuations of one process then collide, as two starts do.
+#[test]
+fn each_backup_of_one_run_has_a_start_of_its_own() {
+    for place in [None, Some(1), Some(2)] {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        let place = place.map_or_else(String::new, |it: usize| places(home)[it].clone());
+        let [own, last] = ["own", "last"].map(|name| Host::new(home, name, "prod", &place));
+        let member = own.start();
+        ctl_at_last(&own.endpoint, &["put", "key", "value"]);
+        let mut starts = BTreeSet::new();
+        wait_until("four starts are recorded", || {
+            if place.is_empty() {
+                run(home, &format!("backup save saved --endpoints {}", own.endpoint)).unwrap();
+            }
+            let filter = ["-path", "*/starts/*/*", "!", "-name", ".*"];
+            let found = Command::new("find").current_dir(home).args(filter).output().unwrap();
+            starts.extend(String::from_utf8(found.stdout).unwrap().lines().map(str::to_owned));
+            starts.len() >= 4
+        });
+        member.end(Signal::TERM);
+        last.restore("saved --to-latest --dry-run").unwrap();
     }
 }
 

@@ -4,6 +4,9 @@
 //! member numbers its starts in its directory, and leaves the newest in the repository. A start
 //! there that is not its own, and not earlier, is that of a *twin*. Quorums overlap, so two
 //! clusters that both serve have twins, and their timeline is *split*.
+//!
+//! A clone that resumes from a snapshot of the memory never starts, so a member also counts a start
+//! for each of its full backups.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +18,11 @@ use quorate_etcd_kv::{Timeline, TimelineId};
 use super::{Ledger, Record};
 use crate::Error;
 
+/// The most earlier starts of one process that a [`MemberStart`] lists.
+const EARLIER_STARTS_MAX: usize = 1024;
+
 /// One start of a member that has reached a quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct MemberStart {
     /// The member's id.
     #[prost(fixed64, tag = "1")]
@@ -30,6 +36,10 @@ pub struct MemberStart {
     /// The number of members that any two quorums of its cluster share.
     #[prost(uint64, tag = "4")]
     pub overlap: u64,
+    /// The nonces of the starts that its process has counted just before, oldest first. A
+    /// repository may have missed those, and hold a twin of one.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub earlier: Vec<u64>,
 }
 
 /// The evidence that a member has run from two copies of its directory.
@@ -49,11 +59,30 @@ impl MemberStart {
         Self::decode(encoded).ok().filter(|it| it.member != 0)
     }
 
+    /// This start as the successor of `last` in one process. Its serial number must be higher.
+    #[must_use]
+    pub fn after(mut self, last: Self) -> Self {
+        self.earlier = last.earlier;
+        self.earlier.push(last.nonce);
+        self.earlier.drain(..self.earlier.len().saturating_sub(EARLIER_STARTS_MAX));
+        self
+    }
+
+    /// Whether the repository has this start, and no other of the member that is as new. That
+    /// takes one call, however many starts a bucket without deletions has kept.
+    pub fn is_newest_in(&self, target: &dyn Target, timeline: TimelineId) -> Result<bool, Error> {
+        let folder = format!("starts/{timeline}/");
+        let prefix = format!("{folder}{:016x}-", self.member);
+        let page = target.list(&prefix, &format!("{prefix}{:016x}", self.serial))?;
+        Ok(page.names == [self.name(&folder)])
+    }
+
     /// The evidence that the `recorded` starts of its timeline give against this one.
     pub fn twin(&self, recorded: &[Self]) -> Option<Twin> {
-        let is_twin = |it: &Self| {
-            it.member == self.member && it.serial >= self.serial && it.nonce != self.nonce
-        };
+        let oldest = self.serial.saturating_sub(self.earlier.len() as u64);
+        let is_own = |nonce: u64| nonce == self.nonce || self.earlier.contains(&nonce);
+        let is_twin =
+            |it: &Self| it.member == self.member && it.serial >= oldest && !is_own(it.nonce);
         // Members that write elsewhere can show no twin here.
         let writers: BTreeSet<_> = recorded.iter().map(|it| it.member).collect();
         let needed = self.overlap.min(writers.len() as u64);
@@ -67,7 +96,7 @@ impl MemberStart {
     fn parse(name: &str) -> Option<Self> {
         let mut words = name.rsplit('/').next()?.split('-');
         let [member, serial, nonce] = [(); 3].map(|()| u64::from_str_radix(words.next()?, 16).ok());
-        Some(Self { member: member?, serial: serial?, nonce: nonce?, overlap: 0 })
+        Some(Self { member: member?, serial: serial?, nonce: nonce?, ..Self::default() })
     }
 }
 
@@ -82,14 +111,18 @@ impl Ledger {
 
     /// Leaves a start of the cluster on `own` in the repository that this ledger was read from, and
     /// records a twin that the repository shows.
+    ///
+    /// `latest` gives the member's newest start. It is called after the listing, or a start that
+    /// the member has counted and left meanwhile would look like a twin's.
     pub fn put_start(
         &mut self,
         target: &dyn Target,
         own: &Timeline,
-        start: MemberStart,
+        latest: impl FnOnce() -> Option<MemberStart>,
     ) -> Result<(), Error> {
         let folder = format!("starts/{}/", own.id);
         let names = list_all(target, &folder, "")?;
+        let Some(start) = latest() else { return Ok(()) };
         let recorded: Vec<_> = names.iter().filter_map(|it| MemberStart::parse(it)).collect();
         if let Some(twin) = start.twin(&recorded) {
             self.put(target, Record { twin: Some(twin), ..Record::of(own.clone()) })?;
@@ -101,7 +134,9 @@ impl Ledger {
                 |it: &&MemberStart| it.member == start.member && it.serial < start.serial;
             for earlier in recorded.iter().filter(is_earlier) {
                 // It shows nothing that the new one does not, and a bucket may forbid deletions.
-                _ = target.delete(&earlier.name(&folder));
+                if target.delete(&earlier.name(&folder)).is_err() {
+                    break;
+                }
             }
         }
         Ok(())

@@ -115,5 +115,5 @@ pub(super) fn run(args: SaveArgs, format: Format) -> Result<(), CliError> {
     upload.check(recipients.is_some())?;
     let staging = staging_dir()?;
     let (backup, facts) = stopped.write_to(&staging.path().join("backup"))?;
-    print::show(format, false, &upload.store(&backup, facts, None)?)
+    print::show(format, false, &upload.store(&backup, facts, || None)?)
 }

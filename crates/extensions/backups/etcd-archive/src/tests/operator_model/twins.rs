@@ -14,10 +14,15 @@ impl Cluster {
     pub(super) fn look_for_twins(&mut self, repository: &mut Repository, random: &mut SplitMix64) {
         let own = self.timeline().clone();
         for &(member, _) in &self.members {
-            let start =
-                MemberStart { member, serial: self.start.0, nonce: self.start.1, overlap: 1 };
+            let start = MemberStart {
+                member,
+                serial: self.start.0,
+                nonce: self.start.1,
+                overlap: 1,
+                earlier: Vec::new(),
+            };
             let recorded = repository.starts.iter().filter(|(id, _)| *id == own.id);
-            let twin = start.twin(&recorded.map(|(_, it)| *it).collect::<Vec<_>>());
+            let twin = start.twin(&recorded.map(|(_, it)| it.clone()).collect::<Vec<_>>());
             repository.ledger.extend([Record { twin, ..Record::of(own.clone()) }]);
             repository.starts.push((own.id, start));
         }
