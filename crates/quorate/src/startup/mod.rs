@@ -191,6 +191,7 @@ pub(crate) fn open(
         // A job could outlive the member, and overwrite the file of its next start.
         writes_in_jobs: false,
         bears_damage: false,
+        distrusts_peers: false,
     })?;
     if local.cluster_id != host.identity.cluster_id {
         (local.cluster_id, local.hints) = (host.identity.cluster_id, Vec::new());

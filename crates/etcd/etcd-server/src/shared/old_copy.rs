@@ -16,9 +16,8 @@ const ANSWERING_VERSION: u8 = 8;
 /// # Errors
 /// Those of [`OldCopyGuard::open`].
 pub(crate) fn open(guard: &OldCopyGuard, config: &ServerConfig, me: NodeId) -> anyhow::Result<()> {
-    // Without syncs, one power cut would make old copies of all members. And an accountable member
-    // must not end on the word of one peer, which may lie.
-    if config.unsafe_no_fsync || config.is_accountable || config.makes(Bug::GenerationsIgnored) {
+    // Without syncs, one power cut would make old copies of all members.
+    if config.unsafe_no_fsync || config.makes(Bug::GenerationsIgnored) {
         return Ok(());
     }
     #[cfg(feature = "mutants")]
@@ -30,6 +29,7 @@ pub(crate) fn open(guard: &OldCopyGuard, config: &ServerConfig, me: NodeId) -> a
         answering_version: Some(ANSWERING_VERSION),
         writes_in_jobs: true,
         bears_damage: true,
+        distrusts_peers: config.is_accountable,
     })
 }
 

@@ -9,11 +9,14 @@ use std::{collections::BTreeMap, io, path::Path};
 use bytes::{Buf, BufMut};
 use quorate_raft::NodeId;
 use quorate_vfs::{Vfs, read_at_most, unreadable_at, write_durably};
+use siphasher::sip::SipHasher24;
 
 use super::DataDirError;
 
 const FILE: &str = "generation";
 const MAGIC: &[u8; 8] = b"QLIBGENS";
+/// Begins a file that also has a secret, and the MACs of the peers' generations.
+const MAGIC_WITH_MACS: &[u8; 8] = b"QMACGENS";
 const VERSION: u8 = 1;
 /// The number of its own starts that a directory remembers.
 const STARTS_KEPT: usize = 64;
@@ -29,6 +32,9 @@ pub(crate) struct Generation {
     nonce: u64,
     /// Counts the intervals since then in which the log was written.
     pub(crate) step: u64,
+    /// Proves to the directory that it has been here; 0 if there is no proof. It is no part of
+    /// the generation's encoding.
+    pub(crate) mac: u64,
 }
 
 impl Generation {
@@ -50,7 +56,7 @@ impl Generation {
     }
 
     pub(crate) fn decode(from: &mut &[u8]) -> Option<Self> {
-        Some(Self { start: take_u64(from)?, nonce: take_u64(from)?, step: take_u64(from)? })
+        Some(Self { start: take_u64(from)?, nonce: take_u64(from)?, step: take_u64(from)?, mac: 0 })
     }
 
     pub(crate) fn encode_list(list: &[Self], to: &mut Vec<u8>) {
@@ -83,6 +89,9 @@ pub(crate) struct Generations {
     pub(crate) peers: BTreeMap<NodeId, Generation>,
     /// The evidence that this directory is an old copy; empty if there is none.
     pub(crate) evidence: String,
+    /// The key of the own generations' MACs, which never leaves the directory. Only a member whose
+    /// peers may lie draws one.
+    pub(crate) secret: Option<[u64; 2]>,
 }
 
 impl Generations {
@@ -96,7 +105,8 @@ impl Generations {
             }
             read => read.map_err(DataDirError::io("read", &path))?,
         };
-        let version = *bytes.strip_prefix(MAGIC).and_then(<[u8]>::first).unwrap_or(&VERSION);
+        let rest = bytes.strip_prefix(MAGIC).or_else(|| bytes.strip_prefix(MAGIC_WITH_MACS));
+        let version = *rest.and_then(<[u8]>::first).unwrap_or(&VERSION);
         if version > VERSION {
             let found = version.into();
             let known = VERSION.into();
@@ -113,13 +123,20 @@ impl Generations {
         }
         let from = &mut content.get(MAGIC.len() + 1..)?;
         let ids = [take_u64(from)?, take_u64(from)?, take_u64(from)?];
+        let has_macs = content.starts_with(MAGIC_WITH_MACS);
+        let secret = if has_macs { Some([take_u64(from)?, take_u64(from)?]) } else { None };
         let own = Generation::decode_list(from)?;
         let peers = (0..take_u64(from)?)
-            .map(|_| Some((NodeId(take_u64(from)?), Generation::decode(from)?)))
+            .map(|_| {
+                let peer = NodeId(take_u64(from)?);
+                let generation = Generation::decode(from)?;
+                let mac = if has_macs { take_u64(from)? } else { 0 };
+                Some((peer, Generation { mac, ..generation }))
+            })
             .collect::<Option<_>>()?;
         let is_whole = take_u64(from)? == from.len() as u64;
         let evidence = str::from_utf8(from).ok()?.to_owned();
-        is_whole.then_some((ids, Self { own, peers, evidence }))
+        is_whole.then_some((ids, Self { own, peers, evidence, secret }))
     }
 
     /// Replaces the file atomically and durably.
@@ -129,16 +146,20 @@ impl Generations {
         dir: &Path,
         owner: OwnerIds,
     ) -> Result<(), DataDirError> {
-        let mut bytes = MAGIC.to_vec();
+        let magic = if self.secret.is_some() { MAGIC_WITH_MACS } else { MAGIC };
+        let mut bytes = magic.to_vec();
         bytes.put_u8(VERSION);
-        for id in owner {
-            bytes.put_u64_le(id);
+        for number in owner.into_iter().chain(self.secret.into_iter().flatten()) {
+            bytes.put_u64_le(number);
         }
         Generation::encode_list(&self.own, &mut bytes);
         bytes.put_u64_le(self.peers.len() as u64);
         for (node, generation) in &self.peers {
             bytes.put_u64_le(node.0);
             generation.encode(&mut bytes);
+            if self.secret.is_some() {
+                bytes.put_u64_le(generation.mac);
+            }
         }
         bytes.put_u64_le(self.evidence.len() as u64);
         bytes.put_slice(self.evidence.as_bytes());
@@ -151,9 +172,18 @@ impl Generations {
         self.own.last().copied().unwrap_or_default()
     }
 
+    /// The MAC of one of this directory's generations; `None` without a secret.
+    pub(crate) fn mac(&self, generation: Generation) -> Option<u64> {
+        let [low, high] = self.secret?;
+        let mut bytes = Vec::new();
+        generation.encode(&mut bytes);
+        Some(SipHasher24::new_with_keys(low, high).hash(&bytes))
+    }
+
     /// Counts a start.
     pub(crate) fn begin(&mut self, nonce: u64) {
-        self.own.push(Generation { start: self.current().start.saturating_add(1), nonce, step: 0 });
+        let start = self.current().start.saturating_add(1);
+        self.own.push(Generation { start, nonce, step: 0, mac: 0 });
         self.own.drain(..self.own.len().saturating_sub(STARTS_KEPT));
     }
 }
@@ -188,6 +218,24 @@ mod tests {
         (1..200).for_each(|nonce| directory.begin(nonce));
         assert_eq!(directory.own.len(), STARTS_KEPT);
         assert!(known.is_within(&directory.own));
+    }
+
+    #[test]
+    fn file_with_a_secret_has_its_documented_layout() {
+        let vfs = quorate_vfs::MemoryVfs::new();
+        let dir = Path::new("data");
+        let numbers = [7_u64, 8, 9, 3, 4, 1, 1, 5, 0, 1, 2, 1, 5, 0, 6, 0].map(u64::to_le_bytes);
+        let mut bytes = [&b"QMACGENS\x01"[..], &numbers.concat()].concat();
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        let mut content = Generations { secret: Some([3, 4]), ..Generations::default() };
+        content.begin(5);
+        content.peers.insert(NodeId(2), Generation { mac: 6, ..content.current() });
+        vfs.create_dir_all(dir).unwrap();
+        content.write(&vfs, dir, [7, 8, 9]).unwrap();
+        assert_eq!(read_at_most(&vfs, &dir.join(FILE), 999).unwrap(), bytes);
+        assert_eq!(Generations::read(&vfs, dir, [7, 8, 9]).unwrap(), content);
+        let other = Generations { secret: Some([3, 5]), ..Generations::default() };
+        assert_ne!(other.mac(content.current()), content.mac(content.current()));
     }
 
     /// The layout that the library has written since release 0.3.0.

@@ -33,6 +33,11 @@ fn items(message: &PeerMessage) -> usize {
     }
 }
 
+/// The memory that a message's lists take beside their content, about.
+pub(super) fn list_bytes(message: &PeerMessage) -> u64 {
+    items(message) as u64 * ITEM_BYTES
+}
+
 impl Host {
     /// Has `screen` check what peers send from now on. The first one stays.
     pub fn screen_peers(&self, screen: Arc<dyn PeerScreen>) {
@@ -84,8 +89,8 @@ impl Host {
             | PeerMessage::ForwardAck { .. }
             | PeerMessage::ForwardRefused { .. } => {
                 // An untrusted peer could fill the queue with lists of empty items.
-                let items = self.screen().map_or(0, |_| items(&message) as u64);
-                let bytes = message.content_bytes() + items * ITEM_BYTES;
+                let lists = self.screen().map_or(0, |_| list_bytes(&message));
+                let bytes = message.content_bytes() + lists;
                 let input = RaftInput::Event(NodeEvent::Peer { from, message });
                 // A refused message counts as lost in transit: the peer resends what matters.
                 let _ = self.raft.offer(Source::Peer, input, bytes);

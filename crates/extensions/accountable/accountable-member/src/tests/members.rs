@@ -137,6 +137,24 @@ fn member_stops_only_on_the_word_of_a_majority() {
 }
 
 #[test]
+fn old_copy_ends_on_the_proof_of_one_peer() {
+    let (mut cluster, leader) = accountable(3);
+    let follower = (leader + 1) % 3;
+    cluster.propose(leader, &put("k", 1)).unwrap();
+    cluster.pass_ms(200);
+    let copy = cluster.copy_disk(follower);
+    cluster.propose(leader, &put("k", 2)).unwrap();
+    cluster.pass_ms(4_700);
+    cluster.cut.insert(leader);
+    cluster.crash((leader + 2) % 3);
+    cluster.put_back(follower, copy);
+    cluster.may_end = Some(follower);
+    cluster.run_until(|cluster| cluster.ended.is_some());
+    let error = cluster.ended.unwrap().to_string();
+    assert!(error.contains("has seen it in a later state"), "{error}");
+}
+
+#[test]
 fn only_the_called_member_answers_a_call() {
     let (cluster, _) = accountable(3);
     let handle = account(&cluster, 0);

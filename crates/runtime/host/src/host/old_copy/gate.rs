@@ -1,9 +1,11 @@
 //! Holds a peer's messages after a start, until that peer has confirmed the start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::PeerMessage;
 use quorate_raft::{Mono, NodeId};
+
+use crate::host::peers::list_bytes;
 
 /// The most bytes held for one peer. Raft resends what does not fit.
 const HELD_BYTES_MAX: u64 = 4 << 20;
@@ -19,12 +21,17 @@ pub(super) struct Gate {
     pub(super) awaited: BTreeMap<NodeId, Held>,
     /// The peers of another cluster with the same ids, each with the member that both have had.
     pub(super) foreign: BTreeMap<NodeId, NodeId>,
+    /// The peers that call this an old copy without a proof. Either they lie, or they are right.
+    pub(super) accusers: BTreeSet<NodeId>,
 }
 
 impl Gate {
     /// Whether any message may have to be held or dropped.
     pub(super) fn is_active(&self) -> bool {
-        self.is_shut || !self.awaited.is_empty() || !self.foreign.is_empty()
+        self.is_shut
+            || !self.awaited.is_empty()
+            || !self.foreign.is_empty()
+            || !self.accusers.is_empty()
     }
 }
 
@@ -42,7 +49,8 @@ pub(super) struct Held {
 impl Held {
     /// Returns whether it is the first message.
     pub(super) fn push(&mut self, now: Mono, message: PeerMessage) -> bool {
-        let bytes = self.bytes + message.content_bytes() + HELD_MESSAGE_BYTES;
+        let bytes =
+            self.bytes + message.content_bytes() + list_bytes(&message) + HELD_MESSAGE_BYTES;
         if bytes <= HELD_BYTES_MAX {
             self.bytes = bytes;
             self.messages.push(message);
@@ -63,6 +71,22 @@ mod tests {
         let firsts = (0..20_000).filter(|at| held.push(Mono(*at), PeerMessage::Alive)).count();
         assert_eq!((firsts, held.since), (1, Some(Mono(0))));
         assert_eq!(held.messages.len() as u64, HELD_BYTES_MAX / HELD_MESSAGE_BYTES);
+    }
+
+    #[test]
+    fn held_message_is_charged_for_its_empty_items() {
+        let mut held = Held::default();
+        for number in 0..8 {
+            let forward = PeerMessage::Forward {
+                group: crate::SYSTEM_GROUP,
+                term: quorate_raft::Term(1),
+                incarnation: 1,
+                number,
+                proposals: vec![bytes::Bytes::new(); 1 << 14],
+            };
+            held.push(Mono(0), forward);
+        }
+        assert_eq!(held.messages.len(), 3);
     }
 
     #[test]

@@ -10,6 +10,9 @@
 //! older than a peer's membership, and refuse that peer. The peer then sends its *evidence* behind
 //! the handshake.
 //!
+//! A member whose peers may lie shows each generation with a MAC, under a secret that a copy has
+//! too. It ends only for a generation that comes back with its MAC.
+//!
 //! A member that was wiped or restored again has forgotten too, and may form a second cluster with
 //! the same ids, together with members that never met it. The two majorities share a member, and
 //! their logs commit different directories for it. So statements also show the committed
@@ -33,6 +36,7 @@ use std::{
     },
 };
 
+use anyhow::Context;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_node::{DirectoryId, PeerMessage};
@@ -45,7 +49,7 @@ use self::{
 };
 use super::Host;
 use crate::{
-    datadir::{DataDirError, Generations, OwnerIds},
+    datadir::{DataDirError, Generation, Generations, OwnerIds},
     env::nanoseconds,
 };
 
@@ -81,6 +85,8 @@ pub struct GuardSettings {
     pub writes_in_jobs: bool,
     /// A damaged file counts as none. The peers then decide whether the member can go on.
     pub bears_damage: bool,
+    /// Peers may lie, so this member ends only for evidence that it has made itself.
+    pub distrusts_peers: bool,
 }
 
 /// The parts of a program that its guard calls.
@@ -173,7 +179,8 @@ impl OldCopyGuard {
     /// # Errors
     /// [`OldCopy`]: an earlier run has found that. [`DataDirError`]: the file cannot be used.
     pub fn open(&self, settings: GuardSettings) -> anyhow::Result<()> {
-        let found = match Generations::read(&*self.0.vfs, &self.0.config.data_dir, self.owner()) {
+        let mut found = match Generations::read(&*self.0.vfs, &self.0.config.data_dir, self.owner())
+        {
             Err(error @ DataDirError::GenerationsCorrupt(_)) if settings.bears_damage => {
                 tracing::warn!(%error, "peers will take this directory for an old copy");
                 Generations::default()
@@ -183,6 +190,10 @@ impl OldCopyGuard {
         if !found.evidence.is_empty() {
             let error = self.error(&settings, &found.evidence);
             return Err(OldCopy { is_stored: true, ..error }.into());
+        }
+        if settings.distrusts_peers && found.secret.is_none() {
+            let draw = || self.0.vfs.random().context("draw the secret of the generations");
+            found.secret = Some([draw()?, draw()?]);
         }
         let mut awaited: BTreeSet<_> = found.peers.keys().copied().collect();
         // The copy may be from before this member counted generations.
@@ -238,7 +249,7 @@ impl OldCopyGuard {
 
     fn hold(&self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let mut gate = self.state().gate.lock();
-        if gate.is_shut || gate.foreign.contains_key(&from) {
+        if gate.is_shut || gate.foreign.contains_key(&from) || gate.accusers.contains(&from) {
             return None;
         }
         let Some(held) = gate.awaited.get_mut(&from) else { return Some(message) };
@@ -318,11 +329,15 @@ impl OldCopyGuard {
             self.compare_founders(program, sender, &founders);
         }
         let mut record = self.state().record.lock();
-        if is_on && known.is_some_and(|known| !known.is_within(&record.shown.own)) {
+        let later = known.filter(|known| is_on && !known.is_within(&record.shown.own));
+        if let Some(later) = later {
             drop(record);
             // The answer lets the peer report this member.
             if wants_reply {
                 self.send_statement(sender, false);
+            }
+            if !self.believes(later) {
+                return self.ignore_accuser(program, sender);
             }
             return self.end_as_seen_later(&program.peer_name(sender), None);
         }
@@ -346,6 +361,32 @@ impl OldCopyGuard {
         }
     }
 
+    fn distrusts_peers(&self) -> bool {
+        self.state().settings.get().is_some_and(|it| it.distrusts_peers)
+    }
+
+    /// Whether to believe a peer that this directory has shown `generation`.
+    fn believes(&self, generation: Generation) -> bool {
+        !self.distrusts_peers()
+            || self.state().record.lock().shown.mac(generation) == Some(generation.mac)
+    }
+
+    /// Drops all further messages of a peer whose evidence has no proof. It is honest if the copy
+    /// is older than the secret, and a liar only cuts itself off.
+    fn ignore_accuser(&self, program: &dyn GuardedProgram, peer: NodeId) {
+        let is_news = self.change_gate(|gate| {
+            gate.awaited.remove(&peer);
+            gate.accusers.insert(peer)
+        });
+        if is_news {
+            tracing::error!(
+                peer = program.peer_name(peer),
+                "the peer calls this data directory an old copy without a proof, and is ignored: \
+                 replace this member if other peers say so too"
+            );
+        }
+    }
+
     /// What to send to a peer that has refused this member as unknown; `None` if nothing is known
     /// of that peer's directory.
     pub fn evidence_for(&self, peer: NodeId) -> Option<Bytes> {
@@ -359,7 +400,7 @@ impl OldCopyGuard {
     pub fn take_evidence(&self, caller: &str, evidence: &[u8], address: &str) {
         let Some(Evidence { directory, known }) = Evidence::decode(evidence) else { return };
         let is_reached = known.is_within(&self.state().record.lock().shown.own);
-        if directory == self.0.peer_info().directory && !is_reached {
+        if directory == self.0.peer_info().directory && !is_reached && self.believes(known) {
             self.end_as_seen_later(caller, Some(address).filter(|it| !it.is_empty()));
         }
     }
@@ -386,6 +427,10 @@ impl OldCopyGuard {
     /// The leader of `group` has shown that a log from before this start lacks acknowledged
     /// entries. Runs on the Raft loop, which must not wait for the disk.
     pub(crate) fn note_shortened_log(&self, group: GroupId) {
+        // A leader has no proof. It sends the entries again.
+        if self.distrusts_peers() {
+            return;
+        }
         let what = format!("the log of group {} lacks entries that its leader counted on", group.0);
         let writes_in_jobs = self.state().settings.get().is_some_and(|it| it.writes_in_jobs);
         if self.shut(what, None) && writes_in_jobs {
@@ -473,6 +518,7 @@ impl OldCopyGuard {
         self.change_gate(|gate| {
             gate.awaited.retain(|peer, _| peers.contains(peer));
             gate.foreign.retain(|peer, _| peers.contains(peer));
+            gate.accusers.retain(|peer| peers.contains(peer));
         });
         let mut record = state.record.lock();
         record.stepped_at = now;

@@ -41,7 +41,11 @@ pub(super) struct Draft {
 impl Record {
     pub(super) fn statement(&self, to: NodeId, wants_reply: bool) -> Statement {
         let known = self.shown.peers.get(&to).copied();
-        Statement { wants_reply, starts: self.shown.own.clone(), known, founders: Vec::new() }
+        let mut starts = self.shown.own.clone();
+        if let Some(newest) = starts.last_mut() {
+            newest.mac = self.shown.mac(*newest).unwrap_or_default();
+        }
+        Statement { wants_reply, starts, known, founders: Vec::new() }
     }
 
     /// Notes a peer's starts, and returns whether the newest has to be written. Starts that lack
@@ -53,7 +57,9 @@ impl Record {
         match noted.get_mut(&peer) {
             Some(known) if known.is_same_start(newest) => {
                 self.has_unwritten |= newest.step > known.step;
-                known.step = known.step.max(newest.step);
+                if newest.step >= known.step {
+                    *known = newest;
+                }
                 self.old_peers.remove(&peer);
                 false
             }

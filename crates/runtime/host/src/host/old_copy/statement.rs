@@ -9,12 +9,16 @@ use crate::datadir::Generation;
 
 /// The first byte of the service request that carries a statement.
 const KIND: u8 = 32;
+/// The bits of the second byte.
+const WANTS_REPLY: u8 = 1;
+const HAS_MACS: u8 = 2;
 
 /// What one member tells another that it has admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Statement {
     pub(super) wants_reply: bool,
-    /// The last generation of each of the sender's starts; empty if it counts none.
+    /// The last generation of each of the sender's starts; empty if it counts none. Only the
+    /// newest can have a MAC.
     pub(super) starts: Vec<Generation>,
     /// The newest generation that the sender knows of the receiver.
     pub(super) known: Option<Generation>,
@@ -28,9 +32,17 @@ impl Statement {
     }
 
     pub(super) fn encode(&self) -> PeerMessage {
-        let mut body = vec![KIND, self.wants_reply.into()];
+        let macs = [self.starts.last().copied(), self.known].map(|it| it.unwrap_or_default().mac);
+        let has_macs = macs != [0, 0];
+        let flags = u8::from(self.wants_reply) | if has_macs { HAS_MACS } else { 0 };
+        let mut body = vec![KIND, flags];
         Generation::encode_list(&self.starts, &mut body);
         Generation::encode_list(self.known.as_slice(), &mut body);
+        if has_macs {
+            for mac in macs {
+                body.put_u64_le(mac);
+            }
+        }
         for (member, directory) in &self.founders {
             body.put_u64_le(member.0);
             body.put_u64_le(directory.0);
@@ -39,15 +51,23 @@ impl Statement {
     }
 
     pub(super) fn decode(body: &[u8]) -> Option<Self> {
-        let ([KIND, flag @ (0 | 1)], mut rest) = body.split_first_chunk()? else { return None };
-        let starts = Generation::decode_list(&mut rest)?;
-        let known = Generation::decode_list(&mut rest)?.pop();
+        let ([KIND, flags @ 0..=3], mut rest) = body.split_first_chunk()? else { return None };
+        let mut starts = Generation::decode_list(&mut rest)?;
+        let mut known = Generation::decode_list(&mut rest)?.pop();
+        if *flags & HAS_MACS != 0 {
+            for generation in [starts.last_mut(), known.as_mut()] {
+                let mac = rest.try_get_u64_le().ok()?;
+                if let Some(generation) = generation {
+                    generation.mac = mac;
+                }
+            }
+        }
         let mut founders = Vec::new();
         while !rest.is_empty() {
             let member = NodeId(rest.try_get_u64_le().ok()?);
             founders.push((member, DirectoryId(rest.try_get_u64_le().ok()?)));
         }
-        Some(Self { wants_reply: *flag == 1, starts, known, founders })
+        Some(Self { wants_reply: *flags & WANTS_REPLY != 0, starts, known, founders })
     }
 }
 
@@ -64,12 +84,18 @@ impl Evidence {
         let mut body = Vec::new();
         body.put_u64_le(self.directory.0);
         self.known.encode(&mut body);
+        if self.known.mac != 0 {
+            body.put_u64_le(self.known.mac);
+        }
         body.into()
     }
 
     pub(super) fn decode(mut body: &[u8]) -> Option<Self> {
         let directory = DirectoryId(body.try_get_u64_le().ok()?);
-        let known = Generation::decode(&mut body)?;
+        let mut known = Generation::decode(&mut body)?;
+        if !body.is_empty() {
+            known.mac = body.try_get_u64_le().ok()?;
+        }
         body.is_empty().then_some(Self { directory, known })
     }
 }

@@ -39,6 +39,7 @@ fn settings() -> GuardSettings {
         answering_version: Some(ANSWERS),
         writes_in_jobs: true,
         bears_damage: true,
+        distrusts_peers: false,
     }
 }
 
@@ -63,6 +64,14 @@ impl Guarded {
     fn start(vfs: &MemoryVfs, nonce: u64) -> Self {
         let this = Self::off(vfs);
         this.guard.open(settings()).unwrap();
+        this.guard.count_start(nonce).unwrap();
+        this.meet(ANSWERS);
+        this
+    }
+
+    fn distrusting(vfs: &MemoryVfs, nonce: u64) -> Self {
+        let this = Self::off(vfs);
+        this.guard.open(GuardSettings { distrusts_peers: true, ..settings() }).unwrap();
         this.guard.count_start(nonce).unwrap();
         this.meet(ANSWERS);
         this
@@ -132,6 +141,62 @@ fn old_copy_takes_no_message_and_remembers_the_evidence() {
     drop(old);
     let refusal = Guarded::off(&copy).guard.open(settings()).unwrap_err();
     assert_eq!(refusal.downcast::<OldCopy>().unwrap().cause, error.cause);
+}
+
+#[test]
+fn distrusting_old_copy_ends_for_a_generation_with_its_mac() {
+    for is_known_peer in [true, false] {
+        let vfs = MemoryVfs::new();
+        drop(Guarded::distrusting(&vfs, 1));
+        let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
+        let known = Guarded::distrusting(&vfs, 2).shown();
+        let mut old = Guarded::distrusting(&copy, 3);
+        if is_known_peer {
+            old.hear(starts(&[7]), Some(known));
+        } else {
+            let directory = old.process.host.peer_info().directory;
+            old.guard.take_evidence("three", &Evidence { directory, known }.encode(), "");
+        }
+        old.run_jobs();
+        assert!(old.end().unwrap().is_stored);
+    }
+}
+
+#[test]
+fn claim_without_a_proof_ends_no_distrusting_member_and_cuts_its_peer_off() {
+    let mut one = Guarded::distrusting(&MemoryVfs::new(), 1);
+    let directory = one.process.host.peer_info().directory;
+    let mut known = one.shown();
+    known.step += 1;
+    one.guard.note_shortened_log(SYSTEM_GROUP);
+    one.guard.take_evidence("three", &Evidence { directory, known }.encode(), "");
+    assert!(one.passes_message());
+    one.hear(starts(&[7]), Some(known));
+    assert!(!one.passes_message());
+    known.mac = 0;
+    one.hear(starts(&[7]), Some(known));
+    one.tick_after(Duration::from_mins(1));
+    one.run_jobs();
+    assert!(!one.passes_message() && one.end().is_none());
+}
+
+#[test]
+fn peer_step_is_stored_with_its_own_mac() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::distrusting(&vfs, 1);
+    let mut peer = starts(&[7]);
+    for (step, mac) in [(0, 5), (2, 6), (1, 7)] {
+        peer[0].step = step;
+        peer[0].mac = mac;
+        one.hear(peer.clone(), None);
+        one.run_jobs();
+    }
+    one.tick_after(STEP);
+    one.run_jobs();
+    drop(one);
+    let one = Guarded::distrusting(&vfs, 2);
+    one.guard.send_statement(TWO, false);
+    assert_eq!(one.said().pop().unwrap().known.map(|it| (it.step, it.mac)), Some((2, 6)));
 }
 
 #[test]

@@ -143,6 +143,9 @@ impl Cluster {
 
     /// A member's Raft state after the liar's earlier small messages; `None` without an answer.
     pub(super) fn inspect(&mut self, member: usize) -> Option<RaftResponse> {
+        // A member holds the messages of a late peer until its statement, which may be empty.
+        let statement = [&[32_u8][..], &[0; 17]].concat();
+        self.send(member, PeerMessage::ServiceRequest { id: 0, body: statement.into() });
         self.calls += 1;
         self.send(member, PeerMessage::ServiceRequest { id: self.calls, body: vec![5].into() });
         let reports = &self.liar.as_ref().unwrap().1;
