@@ -19,6 +19,7 @@ use crate::{
     memtable::{Found, Memtable, filter_hash},
     merge::{Merge, Source},
     segment::{Run, containing, overlapping},
+    sharing::Copies,
     store::FileSet,
     table::{
         batch_read::PrefetchGauge,
@@ -352,9 +353,10 @@ impl View for LsmView {
                 in_files.push((key, value));
             }
         }
-        Found::store_values(&mut in_memory);
+        let mut copies = Copies::default();
+        Found::store_values(&mut in_memory, &mut copies);
         if let Some(tree) = content.tree(table) {
-            tree.get_sorted(in_files, content.prefetch_gauge(table))?;
+            tree.get_sorted(in_files, content.prefetch_gauge(table), &mut copies)?;
         }
         Ok(values)
     }

@@ -28,7 +28,7 @@ use self::recent::RecentCommits;
 use crate::{
     codec::narrow,
     keys::{Span, compare, count_leading, gallop, hash, shared_prefix, stem},
-    sharing::may_share,
+    sharing::{Copies, may_share},
     table::{Tally, filter::place},
 };
 
@@ -112,17 +112,19 @@ impl Found<'_> {
     /// `None` for a deletion.
     pub(crate) fn value(&self) -> Option<Bytes> {
         let value = self.value?;
-        let is_shared = |chunk: &&Chunk| {
-            value.len() >= SHARED_VALUE_BYTES_MIN && may_share(value.len(), chunk.len())
-        };
+        let is_shared = |chunk: &&Chunk| self.is_large() && may_share(value.len(), chunk.len());
         Some(match self.chunk.filter(is_shared) {
             Some(chunk) => Bytes::from_owner(chunk.clone()).slice_ref(value),
             None => Bytes::copy_from_slice(value),
         })
     }
 
+    fn is_large(&self) -> bool {
+        self.value.is_some_and(|it| it.len() >= SHARED_VALUE_BYTES_MIN)
+    }
+
     /// Stores each value beside its write. Neighbours that fill much of a chunk share it.
-    pub(crate) fn store_values(found: &mut [(Self, &mut Option<Bytes>)]) {
+    pub(crate) fn store_values(found: &mut [(Self, &mut Option<Bytes>)], copies: &mut Copies) {
         let address = |found: &Self| found.chunk.map(ptr::from_ref);
         for together in found.chunk_by_mut(|one, next| address(&one.0) == address(&next.0)) {
             let bytes = together.iter().filter_map(|(it, _)| it.value).map(<[u8]>::len).sum();
@@ -132,7 +134,8 @@ impl Found<'_> {
             for (write, value) in together {
                 **value = match &chunk {
                     Some(chunk) => write.value.map(|it| chunk.slice_ref(it)),
-                    None => write.value(),
+                    None if write.is_large() => write.value(),
+                    None => write.value.map(|it| copies.of(it)),
                 };
             }
         }

@@ -4,7 +4,7 @@
 //! system's cache, all reads of a run are started before the first is awaited.
 //!
 //! Values that fill much of a block, or of the buffer of one read, are slices of it. So a list of
-//! neighbours is not copied here, except into the cache.
+//! neighbours is not copied here, except into the cache. The others are copied side by side.
 
 use std::{
     ops::Range,
@@ -23,8 +23,8 @@ use super::{
 };
 use crate::{
     keys::hash,
-    segment::{Run, containing},
-    sharing::{hand_out, may_share},
+    segment::{Run, Segment, containing, overlapping},
+    sharing::{Copies, may_share},
     tree::Tree,
 };
 
@@ -84,7 +84,16 @@ struct Wanted<'a> {
 /// A key, and the place for its value until its newest entry is found.
 type Open<'a> = (&'a [u8], Option<&'a mut Option<Bytes>>);
 
-impl Wanted<'_> {
+impl<'a> Wanted<'a> {
+    /// The block of `cursor`, for the key at `position`.
+    fn at(cursor: &IndexCursor<'a>, position: usize) -> Self {
+        let file = cursor.file;
+        let pointer = cursor.data;
+        let block = file.directory.cache.get((file.number, pointer.offset)).and_then(Block::parse);
+        let was_cached = block.is_some();
+        Self { file, pointer, keys: position..position + 1, block, was_cached, read: None }
+    }
+
     /// Whether this block and `next` lie in one buffer.
     fn shares_buffer(&self, next: &Self) -> bool {
         self.read.is_some() && self.read == next.read && self.file.number == next.file.number
@@ -113,36 +122,35 @@ impl Tree {
         &self,
         keys: Vec<(&[u8], &mut Option<Bytes>)>,
         gauge: &PrefetchGauge,
+        copies: &mut Copies,
     ) -> Result<(), Error> {
         let mut keys = keys.into_iter().map(|(key, value)| (key, Some(value)));
         while keys.len() > 0 {
-            self.get_batch(keys.by_ref().take(BATCH_KEYS).collect(), gauge)?;
+            self.get_batch(keys.by_ref().take(BATCH_KEYS).collect(), gauge, copies)?;
         }
         Ok(())
     }
 
-    fn get_batch<'a>(
-        &'a self,
+    fn get_batch(
+        &self,
         mut open: Vec<Open<'_>>,
         gauge: &PrefetchGauge,
+        copies: &mut Copies,
     ) -> Result<(), Error> {
         for (nth, run) in self.runs.values().enumerate() {
             let is_oldest = nth + 1 == self.runs.len();
-            // The keys are expected to exist, so a filter of the last run would exclude none.
-            let find = |file: &'a TableFile, key: &[u8]| {
-                if is_oldest {
-                    IndexCursor::at_or_after(file, key)
-                } else {
-                    file.locate(key, hash(key), false)
-                }
+            // The keys are expected to exist, so a filter excludes none unless an older run has it.
+            let needs_filter = |segment: &Segment| {
+                let mut older = self.runs.values().skip(nth + 1);
+                older.any(|run| !overlapping(run, segment.span()).is_empty())
             };
-            let mut wanted = locate(run, open.iter().map(|(key, _)| *key), find)?;
+            let mut wanted = locate(run, open.iter().map(|(key, _)| *key), needs_filter)?;
             start_reads(&wanted, gauge);
             let mut missed_bytes = 0;
             for blocks in wanted.chunk_by_mut(Wanted::joins) {
                 // A block that fails stays missing.
                 let _ = read_joined(blocks);
-                missed_bytes += look_up(blocks, &mut open, is_oldest)?;
+                missed_bytes += look_up(blocks, &mut open, is_oldest, copies)?;
                 // At once, so that the next block gets memory that the processor has cached.
                 for it in blocks {
                     it.block = None;
@@ -163,13 +171,11 @@ impl Tree {
             let runs = self.runs.values().zip(1..);
             // The read that follows reports an error.
             let wanted = runs.filter_map(|(run, nth)| {
-                let is_oldest = nth == self.runs.len();
-                locate(run, [&key[..]].into_iter(), |file, key| {
-                    file.locate(key, hash(key), is_oldest)
-                })
-                .ok()
+                let file = &containing(run, &key)?.file;
+                let found = file.locate(&key, hash(&key), nth == self.runs.len()).ok()??;
+                Some(Wanted::at(&found, 0))
             });
-            wanted.fold(false, |was_needed, it| was_needed | extent(&it).is_some_and(prefetch))
+            wanted.fold(false, |was_needed, it| was_needed | extent(&[it]).is_some_and(prefetch))
         }));
     }
 }
@@ -178,28 +184,32 @@ impl Tree {
 fn locate<'a, 'k>(
     run: &'a Run,
     keys: impl Iterator<Item = &'k [u8]>,
-    find: impl Fn(&'a TableFile, &[u8]) -> Result<Option<IndexCursor<'a>>, Error>,
+    needs_filter: impl Fn(&Segment) -> bool,
 ) -> Result<Vec<Wanted<'a>>, Error> {
     let mut wanted = Vec::<Wanted<'a>>::new();
-    let mut cursor = None::<IndexCursor<'a>>;
-    for (position, key) in keys.enumerate() {
-        let Some(segment) = containing(run, key) else { continue };
-        let file = &*segment.file;
-        if let Some((last, at)) = wanted.last_mut().zip(cursor.as_ref())
-            && last.keys.end == position
-            && at.file.number == file.number
-            && at.keys().contains(key)
-        {
-            last.keys.end += 1;
+    let mut keys = keys.enumerate().peekable();
+    while let Some(&(_, first)) = keys.peek() {
+        let Some(segment) = containing(run, first) else {
+            keys.next();
             continue;
-        }
-        cursor = find(file, key)?;
-        if let Some(pointer) = cursor.as_ref().map(|at| at.data) {
-            let block = file.directory.cache.get((file.number, pointer.offset));
-            let block = block.and_then(Block::parse);
-            let was_cached = block.is_some();
-            let keys = position..position + 1;
-            wanted.push(Wanted { file, pointer, keys, block, was_cached, read: None });
+        };
+        let file = &*segment.file;
+        let is_filtered = needs_filter(segment);
+        let mut cursor = None::<IndexCursor<'a>>;
+        while let Some((position, key)) = keys.next_if(|(_, key)| segment.span().ends_after(key)) {
+            if let Some((last, at)) = wanted.last_mut().zip(cursor.as_ref())
+                && last.keys.end == position
+                && at.tile_ends_after(key)
+            {
+                last.keys.end += 1;
+                continue;
+            }
+            if is_filtered {
+                cursor = file.locate(key, hash(key), false)?;
+            } else if !cursor.as_mut().map_or(Ok(false), |at| at.seek_nearby(key))? {
+                cursor = IndexCursor::at_or_after(file, key)?;
+            }
+            wanted.extend(cursor.as_ref().map(|at| Wanted::at(at, position)));
         }
     }
     Ok(wanted)
@@ -245,9 +255,26 @@ fn read_joined(blocks: &mut [Wanted<'_>]) -> Result<(), Fault> {
 
 /// Looks up the keys of each block, and takes the places of those that have an entry. Returns the
 /// bytes of the values that were not in the cache.
-fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Result<usize, Error> {
+fn look_up(
+    wanted: &[Wanted<'_>],
+    open: &mut [Open<'_>],
+    is_oldest: bool,
+    copies: &mut Copies,
+) -> Result<usize, Error> {
     let mut missed_bytes = 0;
     for together in wanted.chunk_by(Wanted::shares_buffer) {
+        if let [Wanted { block: Some(block), keys, was_cached, read: None, .. }] = together
+            && let Some([(key, place)]) = open.get_mut(keys.clone())
+            && let Some(Lookup::Found(value)) = block.find(key)
+        {
+            // A scattered list has one key in most blocks, and needs no list of their values.
+            missed_bytes += if *was_cached { 0 } else { value.len() };
+            if let Some(place) = place.take() {
+                let is_shared = may_share(value.len(), block.buffer().len());
+                *place = Some(copies.unless(is_shared, block.buffer(), value));
+            }
+            continue;
+        }
         let mut found = Vec::new();
         for it in together {
             for (key, place) in open.get_mut(it.keys.clone()).unwrap_or_default() {
@@ -274,7 +301,7 @@ fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Res
         let bytes = found.iter().map(|(_, _, value)| value.len()).sum();
         let is_shared = may_share(bytes, together.first().map_or(0, Wanted::buffer_bytes));
         for (place, block, value) in found {
-            *place = Some(hand_out(block.buffer(), value, is_shared));
+            *place = Some(copies.unless(is_shared, block.buffer(), value));
         }
     }
     Ok(missed_bytes)

@@ -5,6 +5,8 @@
 //!
 //! Readers answer `None` for a malformed block.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::file::Lookup;
@@ -16,6 +18,8 @@ use crate::{
 
 /// Entries from one restart to the next in a data block.
 pub(crate) const RESTART_INTERVAL: usize = 16;
+/// A search for a near key first looks this many restarts ahead.
+const FIRST_STEP_RESTARTS: usize = 4;
 /// Room for a stored key to be longer than the one that was sought, without a second allocation.
 const KEY_SLACK_BYTES: usize = 32;
 /// The unit in which a processor loads memory.
@@ -143,8 +147,15 @@ impl Block {
     /// The first restart for which `is_before` is false, or their number.
     #[inline]
     pub(crate) fn search(&self, is_before: impl Fn(usize) -> Option<bool>) -> Option<usize> {
-        let mut low = 0;
-        let mut high = self.restarts;
+        Self::search_among(0..self.restarts, is_before)
+    }
+
+    #[inline]
+    fn search_among(
+        restarts: Range<usize>,
+        is_before: impl Fn(usize) -> Option<bool>,
+    ) -> Option<usize> {
+        let Range { start: mut low, end: mut high } = restarts;
         while low < high {
             let middle = low.midpoint(high);
             if is_before(middle)? {
@@ -160,6 +171,18 @@ impl Block {
     #[inline]
     pub(crate) fn first_above(&self, key: &[u8]) -> Option<usize> {
         self.search(|nth| Some(compare(self.restart(nth)?.0, key).is_le()))
+    }
+
+    /// The same, for a key that is not below the restarts before `low`, and probably near it.
+    #[inline]
+    pub(crate) fn first_above_from(&self, mut low: usize, key: &[u8]) -> Option<usize> {
+        let is_before = |nth| Some(compare(self.restart(nth)?.0, key).is_le());
+        let mut step = FIRST_STEP_RESTARTS;
+        while low + step < self.restarts && is_before(low + step)? {
+            low += step + 1;
+            step *= 2;
+        }
+        Self::search_among(low..self.restarts.min(low + step), is_before)
     }
 
     /// The offset of the first entry at or above `key`, or of the entries' end. The bytes that this

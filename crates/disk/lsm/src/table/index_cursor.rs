@@ -164,6 +164,24 @@ impl<'a> IndexCursor<'a> {
         Ok(Self::at_or_after_for(self.file, key, self.newest)?.map(|found| *self = found).is_some())
     }
 
+    /// Whether the tile of the data block has `key`, which is not below it.
+    #[inline]
+    pub(super) fn tile_ends_after(&self, key: &[u8]) -> bool {
+        self.index.restart(self.slot).is_some_and(|(end, _)| compare(key, end).is_lt())
+    }
+
+    /// Moves forward to the block whose tile has `key`, and returns true, if the index block at
+    /// hand leads to it. The search takes growing steps, so a near block is found soonest.
+    pub(super) fn seek_nearby(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let slot = self.index.first_above_from(self.slot, key);
+        let slot = slot.ok_or_else(|| self.file.malformed())?;
+        let is_here = slot < self.index.restarts();
+        if is_here {
+            self.go_to(slot)?;
+        }
+        Ok(is_here)
+    }
+
     pub(super) fn block(&self) -> Result<Block, Error> {
         self.file.data_block(self.data).map_err(|fault| self.report(fault))
     }

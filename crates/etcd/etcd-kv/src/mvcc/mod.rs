@@ -6,4 +6,5 @@ mod deleted_keys;
 pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod index;
+mod pair_fields;
 pub(crate) mod read_view;

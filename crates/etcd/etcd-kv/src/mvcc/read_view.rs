@@ -5,6 +5,7 @@ use prost::Message;
 use quorate_engine::View;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
+use super::pair_fields::PairFields;
 use crate::{
     Error, ReadError, RequestError,
     read::{key_counts::KeyCounts, page_counts::PageCounts, point::Resident},
@@ -51,7 +52,11 @@ impl ReadView<'_> {
 /// Decodes the value that was looked up at a key of `rev` that the index names.
 pub(crate) fn stored_pair(key: &[u8], value: Option<Bytes>) -> Result<KeyValue, Error> {
     let missing = || schema::malformed(REV, "history (a change is missing)", key);
-    decode_pair(key, value.ok_or_else(missing)?)
+    let row = value.ok_or_else(missing)?;
+    match PairFields::of(&row) {
+        Some(fields) => Ok(fields.share(row)),
+        None => decode_pair(key, row),
+    }
 }
 
 /// Reads a value of `rev`.

@@ -7,12 +7,12 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 use crate::{
     Budget, Error,
     mvcc::read_view::{ReadView, stored_pair},
-    schema::{KeyMeta, REV, RevKey},
+    schema::{KeyMeta, REV, Rev, RevKey},
 };
 
 /// The pairs of a list that are still to be read, with their positions in it.
 #[derive(Default)]
-pub(crate) struct PairBatch(Vec<(RevKey, usize)>);
+pub(crate) struct PairBatch(Vec<(Rev, RevKey, usize)>);
 
 impl PairBatch {
     /// Appends a placeholder for the pair of `meta` to `kvs`. Returns the pair's encoded size.
@@ -28,7 +28,7 @@ impl PairBatch {
             let kv = read_view.load(meta)?;
             (kv.encoded_len(), kv)
         } else {
-            self.0.push((meta.rev_key(), kvs.len()));
+            self.0.push((meta.rev, meta.rev_key(), kvs.len()));
             (meta.pair_bytes, KeyValue::default())
         };
         kvs.push(kv);
@@ -39,15 +39,16 @@ impl PairBatch {
     /// Replaces the placeholders in `kvs`.
     pub(crate) fn read(self, read_view: &ReadView<'_>, kvs: &mut [KeyValue]) -> Result<(), Error> {
         let Self(mut wanted) = self;
-        let mut fill = |(key, position): &(RevKey, usize), value| {
+        let mut fill = |(_, key, position): &(Rev, RevKey, usize), value| {
             *kvs.get_mut(*position).expect("a placeholder was pushed") = stored_pair(key, value)?;
             Ok(())
         };
         if wanted.len() < 2 {
-            return wanted.iter().try_for_each(|one| fill(one, read_view.view.get(REV, &one.0)?));
+            return wanted.iter().try_for_each(|one| fill(one, read_view.view.get(REV, &one.1)?));
         }
-        wanted.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-        let keys: Vec<&[u8]> = wanted.iter().map(|(key, _)| &**key).collect();
+        // Their keys are in the same order, and slower to compare.
+        wanted.sort_unstable_by_key(|(rev, ..)| *rev);
+        let keys: Vec<&[u8]> = wanted.iter().map(|(_, key, _)| &**key).collect();
         let values = read_view.view.get_sorted(REV, &keys)?;
         wanted.iter().zip(values).try_for_each(|(one, value)| fill(one, value))
     }
