@@ -18,7 +18,7 @@ use crate::{
     backend::ServerError,
 };
 
-/// The most slices that a warm read runs in one turn on a reader, while no other waits for a turn.
+/// The most slices that a warm read runs in one turn on a reader, while no other principal waits.
 const SLICES_PER_TRIP_MAX: usize = 4;
 
 impl Front {
@@ -68,12 +68,14 @@ impl Front {
     ) -> Result<Option<Sliced<W>>, ServerError> {
         let admission = Arc::clone(&self.admission);
         let steps = self.settings.limits.slice_steps;
+        let client = self.client;
         let slices = move || {
             for _ in 0..SLICES_PER_TRIP_MAX {
                 if let Some(answer) = work.advance(&mut Budget::new(steps))? {
                     return Ok((work, Some(answer)));
                 }
-                if work.held_bytes() >= held_bytes_max || admission.slices.load().waiting > 0 {
+                if work.held_bytes() >= held_bytes_max || admission.slices.has_other_waiter(client)
+                {
                     break;
                 }
             }

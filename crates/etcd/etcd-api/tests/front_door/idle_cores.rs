@@ -15,6 +15,7 @@ use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, SnapshotRequ
 use tokio_stream::Stream;
 
 use crate::{
+    callers::front_of,
     cold_reads::{Disk, front, limits, list, range},
     fairness::{Asked, ask, assert_idle, done, load, poll},
 };
@@ -61,12 +62,17 @@ fn warm_list_goes_to_a_reader_only_beside_another_slice() {
     let other = holding_a_turn(&front, keys());
     let (answer, trips) = with_trips(&disk, range(&front, keys()), || {});
     assert_eq!((answer.unwrap().kvs.len(), trips), (100, 3), "four slices in a turn");
-    let waiter = || {
-        let mut third = range(&front, keys());
-        assert!(poll(&mut third).is_none());
-        third
+    let trips_before = |waiter: Front| {
+        let waiter = Arc::new(waiter);
+        let wait = || {
+            let mut third = range(&waiter, keys());
+            assert!(poll(&mut third).is_none());
+            third
+        };
+        with_trips(&disk, range(&front, keys()), wait).1
     };
-    assert_eq!(with_trips(&disk, range(&front, keys()), waiter).1, 10, "one, while another waits");
+    assert_eq!(trips_before(front.for_caller(None)), 3);
+    assert_eq!(trips_before(front_of(&front, "other")), 10, "one, while another user waits");
     drop(other);
     assert_idle(&front);
 }

@@ -168,6 +168,11 @@ impl FairSemaphore {
         Load { used: state.used.total(), waiting: state.waiting }
     }
 
+    /// Whether a request of another principal than that of `claimant` waits.
+    pub fn has_other_waiter(&self, claimant: Claimant) -> bool {
+        self.0.state.lock().turns.heads().any(|(principal, _)| principal != claimant.principal)
+    }
+
     /// The places that are taken in its waiting room.
     pub fn places_taken(&self) -> u64 {
         self.0.state.lock().places.total()
