@@ -16,8 +16,17 @@ use quorate_raft::{Index, Mono};
 const SPACING_COMMITS: u64 = 2;
 /// While syncs overlap, at most this many batches begin in the time of one commit.
 const BATCHES_PER_COMMIT: u64 = 4;
-/// A longer commit counts as this long there, since a stall or a distant member has caused it.
-const PACED_COMMIT_NS_MAX: u64 = 40_000_000;
+/// Long commits space the batches by at most this, since a stall or a distant member causes those.
+const PACE_NS_MAX: u64 = 10_000_000;
+/// From this many concurrent writes on, a commit's delay is taken for a lack of processors. With
+/// fewer, smaller batches cannot cost much, and the delay is more likely the disk's.
+const MANY_WRITES: u64 = 32;
+/// The batches are then this many delays apart.
+const SPACING_DELAYS: u64 = 2;
+/// That is at most this many times the driver's spacing, which makes about two syncs.
+const DELAYED_SPACINGS_MAX: u64 = 6;
+/// The time of a quick commit rises by this part of itself with each slower one.
+const QUICK_RISE_DIVISOR: u64 = 256;
 /// A new commit time has this weight in the average, as a divisor.
 const AVERAGED_COMMITS: u64 = 8;
 /// A batch with this many writes has little left to save.
@@ -33,6 +42,8 @@ pub(crate) struct Spacing {
     timed: Option<(Index, Mono)>,
     /// The moving average of the time from an append to its commit.
     commit_ns: u64,
+    /// About the shortest of those times, lately; 0 before the first.
+    quick_commit_ns: u64,
     /// The most writes that were under way at once, lately.
     concurrency: u64,
     /// The batches since that many were.
@@ -59,11 +70,20 @@ impl Spacing {
         })
     }
 
-    /// Until when any batch is held back while syncs overlap. Busy processors lengthen the commits,
-    /// and so make the batches larger and fewer. A lone client's writes are further apart anyway.
+    /// Until when any batch is held back while syncs overlap. A lone client's writes are further
+    /// apart anyway.
+    ///
+    /// Busy processors delay the usual commit beyond the quick ones, which a slow disk or a distant
+    /// member does not. That delay makes the batches larger and fewer.
     pub(crate) fn pace(&self, now: Mono, spacing_ns_min: u64) -> Option<Mono> {
-        let share_ns = self.commit_ns.min(PACED_COMMIT_NS_MAX) / BATCHES_PER_COMMIT;
-        let due = self.appended_at.after(spacing_ns_min.max(share_ns));
+        let mut spacing_ns = self.commit_ns / BATCHES_PER_COMMIT;
+        if self.concurrency >= MANY_WRITES {
+            let delay_ns = self.commit_ns.saturating_sub(self.quick_commit_ns);
+            let delayed_ns_max = spacing_ns_min.saturating_mul(DELAYED_SPACINGS_MAX);
+            spacing_ns =
+                spacing_ns.max(delay_ns.saturating_mul(SPACING_DELAYS).min(delayed_ns_max));
+        }
+        let due = self.appended_at.after(spacing_ns.min(PACE_NS_MAX).max(spacing_ns_min));
         (now < due).then_some(due)
     }
 
@@ -84,8 +104,12 @@ impl Spacing {
     /// Takes note of the commit index.
     pub(crate) fn committed(&mut self, now: Mono, index: Index) {
         if let Some((_, appended_at)) = self.timed.take_if(|(last, _)| *last <= index) {
+            let took_ns = now.since(appended_at);
             let rest_ns = self.commit_ns - self.commit_ns / AVERAGED_COMMITS;
-            self.commit_ns = rest_ns + now.since(appended_at) / AVERAGED_COMMITS;
+            self.commit_ns = rest_ns + took_ns / AVERAGED_COMMITS;
+            let quick_ns = self.quick_commit_ns;
+            let risen_ns = quick_ns.saturating_add(quick_ns.div_ceil(QUICK_RISE_DIVISOR));
+            self.quick_commit_ns = if quick_ns == 0 { took_ns } else { took_ns.min(risen_ns) };
         }
     }
 }
@@ -135,6 +159,33 @@ mod tests {
         assert_eq!(spacing.pace(due, COMMIT_NS), Some(NOW.after(COMMIT_NS)));
         let stalled = Spacing { commit_ns: u64::MAX, ..spacing };
         assert_eq!(stalled.pace(NOW, 5), Some(NOW.after(10_000_000)));
+    }
+
+    #[test]
+    fn delayed_commits_space_the_overlapped_batches_of_many_writes() {
+        let pace = |count, quick_commit_ns, spacing_ns_min| {
+            let spacing = Spacing { quick_commit_ns, ..after_batches_of(count) };
+            spacing.pace(NOW, spacing_ns_min).unwrap().since(NOW)
+        };
+        assert_eq!(pace(MANY_WRITES, COMMIT_NS - 300, 150), 600);
+        assert_eq!(pace(MANY_WRITES, COMMIT_NS - 300, 50), 300, "two syncs at most");
+        assert_eq!(pace(MANY_WRITES, COMMIT_NS, 150), COMMIT_NS / BATCHES_PER_COMMIT);
+        assert_eq!(pace(MANY_WRITES - 1, COMMIT_NS - 300, 150), COMMIT_NS / BATCHES_PER_COMMIT);
+    }
+
+    #[test]
+    fn quick_commit_falls_at_once_and_follows_a_lasting_rise() {
+        let mut spacing = Spacing::default();
+        let mut quick_after = |commits, took_ns| {
+            for _ in 0..commits {
+                spacing.appended(NOW, Index(1), 1, 0);
+                spacing.committed(NOW.after(took_ns), Index(1));
+            }
+            spacing.quick_commit_ns
+        };
+        let steps = [(1, 9_000), (1, 2_560), (1, 5_000), (200, 5_000)];
+        let quick = steps.map(|(commits, took_ns)| quick_after(commits, took_ns));
+        assert_eq!(quick, [9_000, 2_560, 2_570, 5_000]);
     }
 
     #[test]
