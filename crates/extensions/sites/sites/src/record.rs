@@ -498,3 +498,30 @@ impl StreamMark {
         Self { seq: self.seq.saturating_add(1), chain: writes.iter().fold(self.chain, add) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::report::{ReportedFinding, SiteReport};
+
+    /// These rows exist only after a restore of the parent, or while a site has findings.
+    #[test]
+    fn rows_of_feature_level_8_have_their_released_bytes() {
+        let span = SiteSpan { start: "a".into(), end: Some("b".into()) };
+        let kept = KeptAtSite { site: "s".into(), spans: vec![span.clone()] };
+        assert_eq!(kept.encode_to_vec(), b"\x0a\x01s\x12\x06\x0a\x01a\x12\x01b");
+
+        let copy = KeptSpan { span, is_whole_copy: true, ..KeptSpan::default() };
+        assert_eq!(copy.encode_to_vec(), b"\x0a\x06\x0a\x01a\x12\x01b\x20\x01");
+        let leased = KeptSpan { is_whole_copy: false, has_own_leases: true, ..copy };
+        assert_eq!(leased.encode_to_vec(), b"\x0a\x06\x0a\x01a\x12\x01b\x28\x01");
+
+        let finding = ReportedFinding { code: "c".into(), is_critical: true, what: "w".into() };
+        let report =
+            SiteReport { site: "s".into(), heard_ms: 7, findings: vec![finding], omitted: 2 };
+        let stored = b"\x0a\x01s\x10\x07\x1a\x08\x0a\x01c\x10\x01\x1a\x01w\x20\x02";
+        assert_eq!(report.encode_to_vec(), stored);
+    }
+}

@@ -313,6 +313,18 @@ mod tests {
         assert!(!is_done && step.value.starts_with(b"k8s\0"));
     }
 
+    /// Release 0.6.0 is the first to write the fields 10 to 12.
+    #[test]
+    fn flags_of_a_step_have_their_documented_bytes() {
+        for (stored, step) in [
+            (b"\x50\x01", Step { is_link_only: true, ..Step::default() }),
+            (b"\x58\x01", Step { has_newer_claims: true, ..Step::default() }),
+            (b"\x60\x01", Step { is_needed_by_owner: true, ..Step::default() }),
+        ] {
+            assert_eq!(Step::decode(stored.as_slice()).unwrap(), step);
+        }
+    }
+
     #[test]
     fn plan_fits_only_its_cluster_from_its_revision_on() {
         let head = Head { cluster_id: 7, revision: 9, ..Head::default() };
