@@ -1,4 +1,4 @@
-//! Divides a limit on a process's memory among its caches, and the queues whose excess can wait.
+//! Divides a limit on a process's memory among its caches and its queues.
 //!
 //! The caches get half of what the process does not need anyway. The other half is for the log's
 //! entries, requests, connections, the allocator's overhead and the kernel's page cache. A share
@@ -23,6 +23,11 @@ const ANSWER_BYTES_MIN: usize = 2 << 20;
 const QUEUE_SHARE: usize = 8;
 /// It gets this much under any limit: a leader's window, and one message beyond it.
 const QUEUE_BYTES_MIN: usize = 4 << 20;
+/// Partly received requests, and the writes that wait, each get half of what exceeds this. They are
+/// refused beyond that, so their bounds apply only where the process would soon be killed.
+const REQUESTS_BASE_BYTES: usize = 48 << 20;
+/// Each has room for this many of the largest requests under any limit; a connection may take half.
+const WAITING_REQUESTS_MIN: u64 = 4;
 /// A full memtable may double while the one before it is written.
 const MEMTABLES_PER_ENGINE: usize = 3;
 
@@ -118,6 +123,16 @@ impl ServerConfig {
                 (limit_bytes.saturating_sub(BASE_BYTES) / ANSWER_SHARE).max(ANSWER_BYTES_MIN);
             self.limits.answer_bytes_max = self.limits.answer_bytes_max.min(share as u64);
         }
+        let share = (limit_bytes.saturating_sub(REQUESTS_BASE_BYTES) / 2) as u64;
+        let share = share.max(WAITING_REQUESTS_MIN * u64::from(self.max_request_bytes));
+        for (bound, usual_bound) in [
+            (&mut self.limits.partial_bytes_max, usual.limits.partial_bytes_max),
+            (&mut self.limits.proposal_bytes_waiting_max, usual.limits.proposal_bytes_waiting_max),
+        ] {
+            if *bound == usual_bound {
+                *bound = share.min(usual_bound);
+            }
+        }
         self.limits.proposal_bytes_max = self.limits.proposal_bytes_max.min(budget.queue as u64);
         // An apply batch goes into the memtable whole, however full that is.
         self.store_limits.run_bytes_max = self.store_limits.run_bytes_max.min(budget.memtable);
@@ -199,6 +214,23 @@ mod tests {
         assert_eq!([0, 64, 288, 4096].map(|limit| fitted(&config, limit)), [2, 4, 32, 64]);
         config.limits.answer_bytes_max = 50 << 20;
         assert_eq!(fitted(&config, 64), 50);
+    }
+
+    #[test]
+    fn waiting_requests_fit_the_memory_unless_a_flag_sets_their_size() {
+        let fitted = |config: &ServerConfig, mebibytes: usize| {
+            let limits = config.clone().within_memory(mebibytes << 20).limits;
+            [limits.partial_bytes_max >> 20, limits.proposal_bytes_waiting_max >> 20]
+        };
+        let mut config = ServerConfig::default();
+        let usual = [0, 64, 256, 1048, 4096].map(|limit| fitted(&config, limit));
+        assert_eq!(usual, [[6, 6], [8, 8], [104, 104], [500, 256], [1024, 256]]);
+        config.max_request_bytes = 10 << 20;
+        assert_eq!(fitted(&config, 64), [40, 40]);
+        config.limits.partial_bytes_max = 70 << 20;
+        assert_eq!(fitted(&config, 64), [70, 40]);
+        config.limits.proposal_bytes_waiting_max = 90 << 20;
+        assert_eq!(fitted(&config, 64), [70, 90]);
     }
 
     #[test]
