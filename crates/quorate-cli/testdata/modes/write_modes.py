@@ -1,14 +1,18 @@
 """Has a release write a fixture of each mode: write_modes.py PROGRAM DIRECTORY [MODE ...].
 
-It needs PyPI's tikv-client, for transactions, and so Python 3.11. DIRECTORY gets one archive for
-each mode, with the directories of its servers, their backups and their keys. The file `servers` in
-it has each server's name and flags. Peers meet at Unix sockets with relative paths, so a test can
-start them anywhere. Log segments lose their unused end.
+It needs strace, and for transactions PyPI's tikv-client and so Python 3.11. DIRECTORY gets one
+archive for each mode, with the directories of its servers, their backups and their keys. The file
+`servers` in it has each server's name and flags. Peers meet at Unix sockets with relative paths, so
+a test can start them anywhere. Log segments lose their unused end.
 """
 
+import argparse
+import base64
 import gzip
+import http.client
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,14 +20,26 @@ import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-PROGRAM, TARGET = Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve()
-FIRST_PORT = 23410
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("program", type=Path)
+parser.add_argument("directory", type=Path)
+parser.add_argument("modes", nargs="*", help="all by default")
+parser.add_argument("--first-port", type=int, default=23410)
+parser.add_argument("--no-transactions", action="store_true", help="write only raw keys to regions, which needs no tikv-client")
+OPTIONS = parser.parse_args()
+PROGRAM, TARGET = OPTIONS.program.resolve(), OPTIONS.directory.resolve()
+FIXTURES = Path(__file__).resolve().parent
 # Longer than the time between two checkpoints of the state, and than a step of the history.
 CHECKPOINT_SECONDS = 11
 PAGE = 4096
+# Runs a server whose syncs take 10 ms longer.
+SLOW_SYNCS = "strace -D -f -qq -o /dev/null --seccomp-bpf -e trace=fsync,fdatasync -e inject=fsync,fdatasync:delay_exit=10000"
+# The last record of a padded batch, behind its CRC: the removal of the highest group.
+PADDING_END = bytes(4) + b"\x06" + bytes(7) + b"\xff" * 8
 TRANSACTIONS = """
 import os, sys
 from tikv_client import TransactionClient
@@ -39,7 +55,7 @@ servers: dict[str, tuple[str, subprocess.Popen[bytes]]] = {}
 
 
 def endpoint(name: str) -> str:
-    return f"127.0.0.1:{FIRST_PORT + list(servers).index(name)}"
+    return f"127.0.0.1:{OPTIONS.first_port + [*servers, name].index(name)}"
 
 
 def peer(name: str) -> str:
@@ -50,18 +66,23 @@ def founders(*names: str) -> str:
     return "--initial-cluster=" + ",".join(f"{name}={peer(name)}" for name in names)
 
 
-def start(name: str, flags: str) -> None:
+def start(name: str, flags: str, wrapper: str = "") -> None:
     """In `flags`, `@NAME` stands for the client address of an earlier server."""
     flags = f"--name={name} --data-dir={name} --listen-peer-urls={peer(name)} --initial-advertise-peer-urls={peer(name)} {flags}"
     line = f"{flags} --listen-client-urls=http://@ --advertise-client-urls=http://@"
     for other in servers:
         line = line.replace(f"@{other}", endpoint(other))
-    line = line.replace("@", f"127.0.0.1:{FIRST_PORT + len(servers)}")
-    servers[name] = flags, subprocess.Popen([PROGRAM, "server", f"--log-outputs={name}.log", *line.split()])
+    line = line.replace("@", endpoint(name))
+    servers[name] = flags, subprocess.Popen([*wrapper.split(), PROGRAM, "server", f"--log-outputs={name}.log", *line.split()])
 
 
 def kill(name: str) -> None:
     servers[name][1].kill()
+    servers[name][1].wait()
+
+
+def stop(name: str) -> None:
+    servers[name][1].send_signal(signal.SIGTERM)
     servers[name][1].wait()
 
 
@@ -79,6 +100,20 @@ def ctl(name: str, line: str, wanted: str = "") -> str:
     return run(f"ctl --endpoints={endpoint(name)} {line}", wanted)
 
 
+def post(name: str, path: str, body: object) -> None:
+    connection = http.client.HTTPConnection(endpoint(name))
+    connection.request("POST", path, json.dumps(body))
+    response = connection.getresponse()
+    if response.status != http.HTTPStatus.OK:
+        sys.exit(f"{path}: {response.read()!r}")
+    connection.close()
+
+
+def transact(name: str, value: str) -> None:
+    if not OPTIONS.no_transactions:
+        subprocess.run([sys.executable, "-c", TRANSACTIONS, endpoint(name), value], check=True)
+
+
 def put_keys(name: str, prefix: str = "/") -> None:
     """One key is in the state's files, and one only in the log."""
     ctl(name, f"put {prefix}early 1")
@@ -88,6 +123,10 @@ def put_keys(name: str, prefix: str = "/") -> None:
 
 def signed(mode: str, names: list[str]) -> None:
     run(f"pki init pki --members {','.join(names)}")
+    start_signed(mode, names)
+
+
+def start_signed(mode: str, names: list[str]) -> None:
     for name in names:
         keys = f"--signing-key-file=pki/members/{name}/signing.key --signing-cert-file=pki/members/{name}/signing.crt"
         start(name, f"{founders(*names)} --consensus={mode} --trusted-root-file=pki/root.pub {keys}")
@@ -101,9 +140,8 @@ def plain() -> None:
     ctl("m0", "snapshot save backup.db")
     ctl("m0", "snapshot save backup.db.age --encrypt-to backup.pub")
     Path("hashkv.txt").write_text(run("hashkv backup.db"))
-    # The servers of all other modes are killed.
-    servers["m0"][1].send_signal(signal.SIGTERM)
-    servers["m0"][1].wait()
+    # The servers of most other modes are killed.
+    stop("m0")
 
 
 def witness() -> None:
@@ -124,7 +162,7 @@ def stores() -> None:
     for value in ("early", "late"):
         for version in (1, 2):
             ctl("m0", f"raw --api-version={version} put {value} raw-{version}")
-        subprocess.run([sys.executable, "-c", TRANSACTIONS, endpoint("m0"), value], check=True)
+        transact("m0", value)
         if value == "early":
             # The joined store gets a replica of every region but placement's, by a snapshot.
             for region in json.loads(ctl("m0", "region list -w json"))["regions"]:
@@ -178,7 +216,7 @@ def archived() -> None:
     for number, value in enumerate(("early", "late"), 1):
         for version in (1, 2):
             ctl("m0", f"raw --api-version={version} put {value} raw-{version}")
-        subprocess.run([sys.executable, "-c", TRANSACTIONS, endpoint("m0"), value], check=True)
+        transact("m0", value)
         ctl("m0", f"put /{value} {number}")
         time.sleep(CHECKPOINT_SECONDS)
     ctl("m0", "backup save whole")
@@ -235,6 +273,78 @@ def tenants() -> None:
     time.sleep(CHECKPOINT_SECONDS)
 
 
+def restored() -> None:
+    """Settings and a zone rule in each kind of backup, and the unfinished restore `a`, which awaits `b`."""
+    start("m0", f"{founders('m0')} --tikv --archive-to=archive")
+    # The settings come after the first full copies, so they are entries of a segment.
+    run("archive list archive", "regions")
+    for line in ("settings set quota-backend-bytes 3GiB", "settings set tikv-move-rate 77", "raw put early raw-1"):
+        ctl("m0", line)
+    rule = {"start_key": "6100000000000000F8", "end_key": "7A00000000000000F8", "permitted": ["east"], "zones": ["east"], "leader": "east"}
+    post("m0", "/pd/api/v1/quorate/rules", [rule])
+    put_keys("m0")
+    ctl("m0", "snapshot save backup.db")
+    run(f"backup save copies --endpoints={endpoint('m0')}")
+    stop("m0")
+    run(f"backup restore archive --to-latest --others-join --name=a --data-dir=a --initial-advertise-peer-urls={peer('a')} {founders('a', 'b')}")
+
+
+def twin() -> None:
+    """A repository with a split timeline: the member's last two starts have the same serial number."""
+    starts = Path("m0/member/quorate/starts")
+    first = b""
+    for number in range(3):
+        if first:
+            starts.write_bytes(first)
+        start("m0", founders("m0"))
+        ctl("m0", f"put /start {number}")
+        run(f"backup save copies --endpoints={endpoint('m0')}")
+        stop("m0")
+        first = first or starts.read_bytes()
+
+
+def padded() -> None:
+    """A log whose syncs overlapped, with the keys /00 to /63."""
+    start("m0", founders("m0"), SLOW_SYNCS)
+    ctl("m0", "endpoint health")
+
+    def put(number: int) -> None:
+        key = base64.b64encode(f"/{number:02}".encode()).decode()
+        post("m0", "/v3/kv/put", {"key": key, "value": key})
+
+    with ThreadPoolExecutor(8) as writers:
+        list(writers.map(put, range(64)))
+    kill("m0")
+    if not any(PADDING_END in path.read_bytes() for path in Path("m0/member/quorate/wal").glob("*.wal")):
+        sys.exit("padded: no syncs overlapped")
+
+
+def revoked() -> None:
+    """A receipt, and the root's file before and after the revocation of the keys that signed it."""
+    names = ["m0", "m1", "m2"]
+    signed("accountable", names)
+    ctl("m0", "audit put signed 3 --receipt signed.receipt")
+    shutil.copy("pki/root.pub", "before.pub")
+    for name in names:
+        kill(name)
+        shutil.rmtree(name)
+        run(f"pki revoke pki --member {name} --serial 1")
+    servers.clear()
+
+
+def nonce() -> None:
+    """The Byzantine-safe cluster of 0.1.4 at feature level 8. The log has signed requests that name its nonce."""
+    with tarfile.open(FIXTURES / "8b1d4e8c/bft.tar.gz") as archive:
+        archive.extractall(filter="tar")
+    start_signed("bft", ["m0", "m1", "m2", "m3"])
+    everywhere = f"ctl --endpoints={','.join(map(endpoint, servers))}"
+    for line in ("upgrade finalize 8", "put /switched 3"):
+        run(f"{everywhere} {line}")
+    run("pki issue pki --administrator alice")
+    for line in ("auth require-signatures", "put /signed 4"):
+        run(f"{everywhere} --trusted-root-file=pki/root.pub --signing-key-file=pki/users/alice/signing.key {line}")
+
+
 def pack(mode: str) -> None:
     Path("servers").write_text("".join(f"{name} {flags}\n" for name, (flags, _) in servers.items()))
     for path in [path for path in Path().rglob("*") if not path.is_symlink()]:
@@ -261,8 +371,8 @@ def scratch() -> Iterator[None]:
 
 
 TARGET.mkdir(parents=True, exist_ok=True)
-for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings, tenants):
-    if write.__name__ in sys.argv[3:] or not sys.argv[3:]:
+for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings, tenants, restored, twin, padded, revoked, nonce):
+    if write.__name__ in OPTIONS.modes or not OPTIONS.modes:
         with scratch():
             try:
                 write()

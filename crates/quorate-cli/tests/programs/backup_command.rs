@@ -20,7 +20,7 @@ fn run(fixture: &ModeFixture, line: &str, code: i32) -> String {
 }
 
 #[track_caller]
-fn says(fixture: &ModeFixture, line: &str, code: i32, wanted: &[&str]) {
+pub(super) fn says(fixture: &ModeFixture, line: &str, code: i32, wanted: &[&str]) {
     let said = run(fixture, line, code);
     assert!(wanted.iter().all(|it| said.contains(it)), "{line}: no {wanted:?} in {said}");
 }

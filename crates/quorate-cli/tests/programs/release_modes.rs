@@ -10,10 +10,16 @@ use std::{
     process::Command,
 };
 
+use quorate_archive_target::Directory;
+use quorate_etcd_archive::{
+    RestoreNote,
+    lineage::{Ledger, MemberStart},
+};
 use quorate_test_support::{Wait, wait_for, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use self::backup_command::says;
 use crate::{
     process::{Program, free_ports, local_url, quorate},
     promises::assert_metrics,
@@ -25,7 +31,7 @@ struct Release {
     feature_level: u8,
 }
 
-/// 0.1.4 is named by its commit.
+/// 0.1.4 is named by its commit. These have every mode of their time; 0.6.0 has only some.
 const RELEASES: [Release; 5] = [
     Release { folder: "8b1d4e8c", feature_level: 4 },
     RELEASE_0_2_0,
@@ -35,6 +41,7 @@ const RELEASES: [Release; 5] = [
 ];
 const SINCE_0_2_0: [Release; 4] = [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0];
 const SINCE_0_3_0: [Release; 3] = [RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0];
+const SINCE_0_5_0: [Release; 2] = [RELEASE_0_5_0, RELEASE_0_6_0];
 
 /// The first release with archives, whole backups, standbys and signed requests.
 const RELEASE_0_2_0: Release = Release { folder: "0.2.0", feature_level: 5 };
@@ -44,6 +51,8 @@ const RELEASE_0_3_0: Release = Release { folder: "0.3.0", feature_level: 6 };
 const RELEASE_0_4_0: Release = Release { folder: "0.4.0", feature_level: 6 };
 /// The first release with timelines and tenants.
 const RELEASE_0_5_0: Release = Release { folder: "0.5.0", feature_level: 7 };
+/// The first release with generations of servers, settings in backups and padded batches.
+const RELEASE_0_6_0: Release = Release { folder: "0.6.0", feature_level: 8 };
 
 /// The unpacked archive of one mode, and the servers that run in it.
 struct ModeFixture {
@@ -63,14 +72,18 @@ impl ModeFixture {
         Self { servers: Vec::new(), home, release }
     }
 
-    /// Starts every server with the flags that it had.
     fn serve(release: Release, mode: &str) -> Self {
         let mut fixture = Self::unpack(release, mode);
-        for line in fixture.read("servers").lines() {
-            let (name, flags) = line.split_once(' ').unwrap();
-            fixture.start(name, flags);
-        }
+        fixture.start_all();
         fixture
+    }
+
+    /// Starts every server with the flags that it had.
+    fn start_all(&mut self) {
+        for line in self.read("servers").lines() {
+            let (name, flags) = line.split_once(' ').unwrap();
+            self.start(name, flags);
+        }
     }
 
     /// In `flags`, `@NAME` stands for the client address of an earlier server.
@@ -154,6 +167,16 @@ impl ModeFixture {
         let line = format!("ctl --endpoints=@{server} --user=red:secret put /red/third 3");
         let (_, error) = Program::start_in(self.home.path(), &self.with_addresses(&line)).ended();
         assert!(error.contains("database space exceeded"), "{error}");
+    }
+
+    /// The settings and the zone rule of the mode `restored` are in force.
+    fn assert_restored_settings(&self, server: &str) {
+        self.ctl(server, "settings", "quota-backend-bytes, value 3GiB");
+        self.ctl(server, "settings", "tikv-move-rate, value 77");
+        self.ctl(server, &format!("backup save {server}.saved"), "");
+        let saved = self.read(&format!("{server}.saved/tikv.settings"));
+        let saved: Value = serde_json::from_str(&saved).unwrap();
+        assert_eq!(saved["content"]["rules"][0]["leader"], "east");
     }
 
     /// Restores a lone member with `command`, and waits until it has loaded its regions.
@@ -252,7 +275,7 @@ fn witness_still_votes() {
 
 #[test]
 fn stores_of_members_and_a_joined_store_keep_their_regions() {
-    for release in RELEASES {
+    for release in RELEASES.into_iter().chain([RELEASE_0_6_0]) {
         let mut fixture = ModeFixture::serve(release, "stores");
         fixture.assert_keys(&["m0"]);
         fixture.assert_regions("m0");
@@ -267,7 +290,7 @@ fn stores_of_members_and_a_joined_store_keep_their_regions() {
 
 #[test]
 fn plain_and_encrypted_backups_of_regions_are_restored() {
-    for release in RELEASES {
+    for release in RELEASES.into_iter().chain([RELEASE_0_6_0]) {
         let mut fixture = ModeFixture::unpack(release, "stores");
         let encrypted = "backup.regions.age --decrypt-with=backup.key";
         for (name, file) in [("a", "backup.regions"), ("b", encrypted)] {
@@ -353,7 +376,7 @@ fn site_and_device_deliver_what_they_had_kept() {
 
 #[test]
 fn archive_and_whole_backups_are_restored_with_their_regions() {
-    for release in SINCE_0_2_0 {
+    for release in SINCE_0_2_0.into_iter().chain([RELEASE_0_6_0]) {
         let mut fixture = ModeFixture::unpack(release, "archived");
         fixture.expect("hashkv whole/keys.db", &fixture.read("hashkv.txt"));
         for (name, command) in [
@@ -372,7 +395,7 @@ fn archive_and_whole_backups_are_restored_with_their_regions() {
 
 #[test]
 fn archive_is_continued_and_keeps_its_past() {
-    for release in SINCE_0_2_0 {
+    for release in SINCE_0_2_0.into_iter().chain([RELEASE_0_6_0]) {
         let mut fixture = ModeFixture::serve(release, "archived");
         fixture.assert_keys(&["m0"]);
         fixture.assert_nothing_was_repaired();
@@ -470,15 +493,144 @@ fn full_copies_in_a_repository_are_restored() {
 
 #[test]
 fn tenants_are_kept_in_a_directory_an_archive_and_a_full_backup() {
-    let mut fixture = ModeFixture::serve(RELEASE_0_5_0, "tenants");
-    fixture.ctl("m0", "--user=root:secret settings", "tikv-auth, value on");
-    fixture.assert_tenant("m0");
-    fixture.assert_nothing_was_repaired();
-    for source in ["archive --to-latest", "copies"] {
-        fixture = ModeFixture::unpack(RELEASE_0_5_0, "tenants");
-        // The regions stay unloaded, since `tikv-auth` admits only clients with a certificate.
-        fixture.expect(&format!("backup restore {source} {}", lone_member_flags("a")), "");
-        fixture.start_alone("a", "--tikv");
-        fixture.assert_tenant("a");
+    for release in SINCE_0_5_0 {
+        let mut fixture = ModeFixture::serve(release, "tenants");
+        fixture.ctl("m0", "--user=root:secret settings", "tikv-auth, value on");
+        fixture.assert_tenant("m0");
+        fixture.assert_nothing_was_repaired();
+        for source in ["archive --to-latest", "copies"] {
+            fixture = ModeFixture::unpack(release, "tenants");
+            // The regions may stay unloaded: the tenant's rights and limits are in etcd's key space.
+            fixture.expect(&format!("backup restore {source} {}", lone_member_flags("a")), "");
+            fixture.start_alone("a", "--tikv");
+            fixture.assert_tenant("a");
+        }
     }
+}
+
+#[test]
+fn generations_of_a_release_are_continued() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "stores");
+    let path = fixture.path("m0/member/quorate/generation");
+    let before = fs::read(&path).unwrap();
+    fixture.start_all();
+    fixture.assert_keys(&["m0", "m1"]);
+    // The list of starts follows the magic, the version and three ids. A file that counts as none
+    // would be replaced by one with a single start.
+    assert_eq!(before[33..41], 1_u64.to_le_bytes());
+    wait_until("the second start", || fs::read(&path).unwrap()[33..41] == 2_u64.to_le_bytes());
+    assert_eq!(fs::read(&path).unwrap()[41..65], before[41..65]);
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn log_with_padded_batches_and_leader_times_is_replayed() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "padded");
+    let log = fs::read(fixture.path("m0/member/quorate/wal/0000000000000001.wal")).unwrap();
+    // Padding ends with the removal of the highest group, before the footer's 16 bytes.
+    let removal = [0, 6, 0, u32::MAX, u32::MAX].map(u32::to_le_bytes).concat();
+    let (pages, _) = log.as_chunks::<4096>();
+    assert!(pages.iter().any(|page| page[..4080].ends_with(&removal)));
+    let entries = fixture.expect("log print m0 --json", "");
+    assert!(entries.matches("\"time_ms\"").count() >= 64, "{entries}");
+
+    fixture.start_all();
+    let pairs: Vec<_> = (0..64).map(|number| format!("/{number:02}\n").repeat(2)).collect();
+    assert_eq!(fixture.ctl("m0", "get / --prefix", ""), pairs.concat());
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn settings_and_zone_rules_return_from_each_kind_of_backup() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "restored");
+    for (name, source) in [("c", "archive --to-latest"), ("d", "copies")] {
+        fixture.restore_with_regions(name, &format!("backup restore {source}"));
+        fixture.assert_keys(&[name]);
+        fixture.ctl(name, "raw get early", "early\nraw-1\n");
+        fixture.assert_restored_settings(name);
+        fixture.servers.clear();
+    }
+    let restore = format!("backup restore backup.db {}", lone_member_flags("e"));
+    says(&fixture, &restore, 0, &["cluster had regions"]);
+    fixture.start_alone("e", "--tikv");
+    fixture.assert_restored_settings("e");
+}
+
+#[test]
+fn unfinished_restore_of_a_release_waits_for_its_members_and_loads_its_regions() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "restored");
+    let note = fs::read(fixture.path("a/member/quorate/restored-from")).unwrap();
+    let note = RestoreNote::from_file(&note).unwrap();
+    assert_eq!((note.revision, note.bootstrap_id), (3, 0));
+    assert_eq!(note.regions.unwrap().history, note.history);
+
+    let flags = |name: &str| {
+        let own = format!("unix://{name}:2380");
+        format!(
+            "--tikv --name={name} --data-dir={name} --listen-peer-urls={own} \
+             --initial-advertise-peer-urls={own} --initial-cluster=a=unix://a:2380,b=unix://b:2380"
+        )
+    };
+    fixture.start("a", &flags("a"));
+    fixture.ctl("a", "endpoint status", "");
+    let get = fixture.with_addresses("ctl --endpoints=@a get /early --consistency=s");
+    let (_, error) = Program::start_in(fixture.home.path(), &get).ended();
+    assert!(error.contains("the restore is unfinished"), "{error}");
+
+    fixture.start("b", &format!("{} --initial-cluster-state=existing", flags("b")));
+    fixture.assert_keys(&["a", "b"]);
+    fixture.ctl("a", "raw get early", "early\nraw-1\n");
+    fixture.assert_restored_settings("a");
+}
+
+#[test]
+fn split_timeline_and_starts_of_a_release_still_count() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "twin");
+    says(&fixture, "backup restore copies --to-latest --data-dir=a", 1, &["the same disks"]);
+    let starts = fixture.path("m0/member/quorate/starts");
+    let serial = || u64::from_le_bytes(*fs::read(&starts).unwrap().first_chunk().unwrap());
+    let last_serial = serial();
+
+    // The recorded starts give the same record again. Its name ends with the CRC of its body.
+    let target = Directory::new(fixture.path("copies"));
+    let ledger = Ledger::read(&target).unwrap();
+    let record = ledger.records().iter().find(|it| it.twin.is_some()).unwrap();
+    let twin_file = fs::read_dir(fixture.path("copies/timelines"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .find(|path| path.to_string_lossy().contains("-twin-"))
+        .unwrap();
+    fs::remove_file(&twin_file).unwrap();
+    let member = record.twin.unwrap().member;
+    let start = MemberStart { member, serial: last_serial, nonce: 0, overlap: 1 };
+    Ledger::read(&target).unwrap().put_start(&target, &record.timeline, start).unwrap();
+    assert!(twin_file.exists());
+
+    fixture.start_all();
+    fixture.ctl("m0", "get /start", "/start\n2\n");
+    wait_until("the next start is counted", || {
+        fixture.expect("backup save later --endpoints=@m0", "");
+        serial() != last_serial
+    });
+    assert_eq!(serial(), last_serial + 1);
+}
+
+#[test]
+fn revocations_in_a_root_file_of_a_release_void_a_receipt() {
+    let fixture = ModeFixture::unpack(RELEASE_0_6_0, "revoked");
+    let verify = "audit verify signed.receipt --trusted-root-file";
+    says(&fixture, &format!("{verify}=before.pub"), 0, &[]);
+    says(&fixture, &format!("{verify}=pki/root.pub"), 7, &["rests on revoked keys"]);
+}
+
+/// The replay skips the signed requests in the log unless it derives the same nonce.
+#[test]
+fn nonce_of_an_upgraded_byzantine_safe_cluster_is_kept() {
+    let fixture = ModeFixture::serve(RELEASE_0_6_0, "nonce");
+    let signed = "ctl --endpoints=@m0,@m1,@m2,@m3 --trusted-root-file=pki/root.pub \
+                  --signing-key-file=pki/users/alice/signing.key";
+    fixture.expect(&format!("{signed} put /new 5"), "OK");
+    let all = "/early\n1\n/late\n2\n/new\n5\n/signed\n4\n/switched\n3\n";
+    fixture.expect(&format!("{signed} get / --prefix"), all);
+    fixture.assert_nothing_was_repaired();
 }
