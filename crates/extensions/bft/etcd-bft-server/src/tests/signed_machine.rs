@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_engine::{Carry, ReplicatedRows, assert_carried, protections};
+use quorate_engine::{Carry, ReplicatedRows, Table, assert_carried, protections};
 use quorate_etcd_disk::backup::{Export, Provenance};
 use quorate_etcd_kv::{
     Command,
@@ -163,6 +163,8 @@ fn statement_of_an_earlier_cluster_with_the_same_genesis_stops_counting_at_the_f
     let mut machine = finalized(machine);
     assert!(!runs(&mut machine, GENESIS, 3));
     let nonce = crate::state::cluster_hash(&**machine.reader().unwrap().view(), GENESIS).unwrap();
+    let row = machine.reader().unwrap().view().get(Table("bft_totals"), b"nonce").unwrap();
+    assert_eq!(row.as_deref(), Some(nonce.as_slice()), "release 0.6.0 stores it there");
     let mut reopened = finalized(trusting(Machine::open(machine.layers, Arc::default()).unwrap()));
     reopened.require_nonce();
     assert!(runs(&mut reopened, nonce, 4));
