@@ -31,16 +31,18 @@ struct Release {
     feature_level: u8,
 }
 
-/// 0.1.4 is named by its commit. These have every mode of their time; 0.6.0 has only some.
-const RELEASES: [Release; 5] = [
+/// 0.1.4 is named by its commit. Each has every mode of its time.
+const RELEASES: [Release; 6] = [
     Release { folder: "8b1d4e8c", feature_level: 4 },
     RELEASE_0_2_0,
     RELEASE_0_3_0,
     RELEASE_0_4_0,
     RELEASE_0_5_0,
+    RELEASE_0_6_0,
 ];
-const SINCE_0_2_0: [Release; 4] = [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0];
-const SINCE_0_3_0: [Release; 3] = [RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0];
+const SINCE_0_2_0: [Release; 5] =
+    [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0];
+const SINCE_0_3_0: [Release; 4] = [RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0];
 const SINCE_0_5_0: [Release; 2] = [RELEASE_0_5_0, RELEASE_0_6_0];
 
 /// The first release with archives, whole backups, standbys and signed requests.
@@ -275,7 +277,7 @@ fn witness_still_votes() {
 
 #[test]
 fn stores_of_members_and_a_joined_store_keep_their_regions() {
-    for release in RELEASES.into_iter().chain([RELEASE_0_6_0]) {
+    for release in RELEASES {
         let mut fixture = ModeFixture::serve(release, "stores");
         fixture.assert_keys(&["m0"]);
         fixture.assert_regions("m0");
@@ -290,7 +292,7 @@ fn stores_of_members_and_a_joined_store_keep_their_regions() {
 
 #[test]
 fn plain_and_encrypted_backups_of_regions_are_restored() {
-    for release in RELEASES.into_iter().chain([RELEASE_0_6_0]) {
+    for release in RELEASES {
         let mut fixture = ModeFixture::unpack(release, "stores");
         let encrypted = "backup.regions.age --decrypt-with=backup.key";
         for (name, file) in [("a", "backup.regions"), ("b", encrypted)] {
@@ -376,7 +378,7 @@ fn site_and_device_deliver_what_they_had_kept() {
 
 #[test]
 fn archive_and_whole_backups_are_restored_with_their_regions() {
-    for release in SINCE_0_2_0.into_iter().chain([RELEASE_0_6_0]) {
+    for release in SINCE_0_2_0 {
         let mut fixture = ModeFixture::unpack(release, "archived");
         fixture.expect("hashkv whole/keys.db", &fixture.read("hashkv.txt"));
         for (name, command) in [
@@ -395,7 +397,7 @@ fn archive_and_whole_backups_are_restored_with_their_regions() {
 
 #[test]
 fn archive_is_continued_and_keeps_its_past() {
-    for release in SINCE_0_2_0.into_iter().chain([RELEASE_0_6_0]) {
+    for release in SINCE_0_2_0 {
         let mut fixture = ModeFixture::serve(release, "archived");
         fixture.assert_keys(&["m0"]);
         fixture.assert_nothing_was_repaired();
@@ -602,8 +604,9 @@ fn split_timeline_and_starts_of_a_release_still_count() {
         .unwrap();
     fs::remove_file(&twin_file).unwrap();
     let member = record.twin.unwrap().member;
-    let start = MemberStart { member, serial: last_serial, nonce: 0, overlap: 1 };
-    Ledger::read(&target).unwrap().put_start(&target, &record.timeline, start).unwrap();
+    let start =
+        MemberStart { member, serial: last_serial, nonce: 0, overlap: 1, earlier: Vec::new() };
+    Ledger::read(&target).unwrap().put_start(&target, &record.timeline, || Some(start)).unwrap();
     assert!(twin_file.exists());
 
     fixture.start_all();
@@ -612,7 +615,8 @@ fn split_timeline_and_starts_of_a_release_still_count() {
         fixture.expect("backup save later --endpoints=@m0", "");
         serial() != last_serial
     });
-    assert_eq!(serial(), last_serial + 1);
+    // Without the file, the number would begin at the time in milliseconds.
+    assert!((last_serial..last_serial + 1_000).contains(&serial()));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use quorate_test_support::PATIENCE;
 
 use super::*;
 
-const RELEASES_WITH_GROUPS: [&str; 4] = ["710ba911", "0.3.0", "0.4.0", "0.5.0"];
+const RELEASES_WITH_GROUPS: [&str; 5] = ["710ba911", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 fn fixture(release: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(release)
