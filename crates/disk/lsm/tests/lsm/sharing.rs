@@ -35,9 +35,13 @@ fn look_up(engine: &Lsm, step: usize) -> Vec<Bytes> {
     found
 }
 
-/// The number of values that have memory of their own.
+/// The number of copies, which lie alone or side by side. In a block, keys lie between the values.
 fn copies(values: &[Bytes]) -> usize {
-    values.iter().filter(|value| value.is_unique()).count()
+    let touches = |one: &Bytes, other: &Bytes| one.as_ptr_range().end == other.as_ptr();
+    let is_copy = |value: &&Bytes| {
+        value.is_unique() || values.iter().any(|it| touches(it, value) || touches(value, it))
+    };
+    values.iter().filter(is_copy).count()
 }
 
 #[test]
