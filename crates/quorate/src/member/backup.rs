@@ -10,7 +10,7 @@ use quorate_vfs::{RealVfs, Vfs};
 use super::Member;
 use crate::{
     BoxError, Error, FatalError, StateMachine,
-    process::{AnyState, Process},
+    process::{AnyState, Process, ReplicaPhase},
     replicated::Change,
     startup::backup_file,
 };
@@ -21,6 +21,7 @@ impl<M: StateMachine> Member<M> {
     /// holds everything that was acknowledged before this call; groups have no common order, so
     /// they are not of one instant.
     ///
+    /// It waits for groups that [the factory](crate::Config::groups) is about to open.
     /// It writes all or nothing. [`backup_each`](Self::backup_each) writes what it can.
     ///
     /// # Errors
@@ -137,8 +138,32 @@ impl<M: StateMachine> Member<M> {
         Ok(self.process().beside("backup", write).await.map_err(FatalError::new)?)
     }
 
+    /// Waits until the factory has opened each group that is placed here, or has failed to, for the
+    /// request timeout at most.
+    async fn until_groups_are_opened(&self) {
+        let process = self.process();
+        let look = || {
+            let records = process.records_or_seed();
+            let is_due = |&id: &u64| {
+                let is_opening = match process.living(id) {
+                    Some(group) => {
+                        !group.is_open() && !matches!(group.phase(), ReplicaPhase::Failed { .. })
+                    }
+                    None => process.creation_failure(id).is_none(),
+                };
+                is_opening && records.places(id, self.id()) && process.needs_replica(&records, id)
+            };
+            (!records.groups.keys().any(is_due)).then_some(())
+        };
+        if self.check_factory().is_ok() {
+            // A group that is still closed gets an error of its own.
+            let _ = process.until(process.config.call_timeout(), look).await;
+        }
+    }
+
     /// Each group's state, once it has all that was acknowledged. The groups wait side by side.
     async fn current_states(&self) -> BTreeMap<u64, Result<Arc<dyn AnyState>, Error>> {
+        self.until_groups_are_opened().await;
         let process = self.process();
         let records = self.process().records_or_seed();
         let find = |&id: &u64| {

@@ -200,6 +200,29 @@ async fn backup_of_a_too_deep_state_lists_only_the_groups_that_exist() {
     assert!(member.groups().into_keys().eq([0, 2]));
 }
 
+#[tokio::test]
+async fn backup_waits_for_a_group_that_the_factory_is_opening() {
+    let cluster = Cluster::new(28963, 1);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    let config = cluster.config(1).groups(move |_| {
+        _ = released.lock().unwrap().recv();
+        Ok(Nested::default())
+    });
+    let member = config.open(Start::Found, Nested::default()).await.unwrap();
+    member.create_group(7, &[1]).await.unwrap();
+    let open_late = async {
+        // These take longer than the backup's own barrier.
+        for depth in 1..10 {
+            member.propose(&depth).await.unwrap();
+        }
+        drop(release);
+    };
+    let (written, ()) =
+        tokio::join!(member.backup_all(cluster.root.path().join("backup")), open_late);
+    assert!(written.unwrap().into_keys().eq([0, 7]));
+}
+
 /// A clone or a drop of this state would overflow the stack of any thread.
 #[tokio::test]
 async fn far_too_deep_state_is_backed_up_and_aborts_nothing() {
