@@ -20,7 +20,9 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::{Program, connect_discovery, log, offline, run_ctl, top};
-use quorate_daemon::{allocator, configured_member, demo, run_server, version};
+use quorate_daemon::{
+    allocator, configured_member, demo, run_server, server::on_small_memory, version,
+};
 
 use self::extensions::tools;
 
@@ -31,6 +33,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     allocator::install(|| mimalloc::collect(true));
+    on_small_memory(|| mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0));
     extensions::install();
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();

@@ -13,11 +13,14 @@ use parking_lot::Mutex;
 use crate::{
     ClientConnection, ClientInfo,
     activity::{ClientActivity, RefusalLogLimit},
-    admission::{ConnectionOwner, Division, FairSemaphore, Load, MemoryBudget},
+    admission::{Claimant, ConnectionOwner, Division, FairSemaphore, Load, MemoryBudget, Permit},
     metrics::TransportMetrics,
     spread::Lending,
     trace::Tracer,
 };
+
+/// A part of a message up to this size is never refused for what other holders keep.
+const SMALL_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// Limits that hold for all services together. Each is listed in `docs/limits.tsv`.
 #[derive(Clone, Copy, Debug)]
@@ -173,10 +176,88 @@ impl ClientTransport {
     pub fn partial_bytes(&self) -> &FairSemaphore {
         &self.partial_bytes
     }
+
+    /// A permit to keep `bytes` of a message of `whole_bytes`.
+    ///
+    /// Each holder may have one message beyond the budget, but large ones only until the budget is
+    /// used twice over. Those count whole, so that some of them complete.
+    pub(crate) fn admit_part(
+        &self,
+        claimant: Claimant,
+        bytes: usize,
+        whole_bytes: usize,
+    ) -> Option<Permit> {
+        let budget = &self.partial_bytes;
+        let bytes_max = self.limits.partial_bytes_max;
+        let used = budget.load().used;
+        if whole_bytes <= SMALL_MESSAGE_BYTES_MAX || used <= bytes_max {
+            return budget.try_acquire_in_share(claimant, bytes as u64);
+        }
+        let fits = used - bytes_max + whole_bytes as u64 <= bytes_max;
+        fits.then(|| budget.try_acquire_in_share(claimant, whole_bytes as u64))?
+    }
 }
 
 impl Default for ClientTransport {
     fn default() -> Self {
         Self::new(TransportLimits::default(), CallReporting::default(), TransportMetrics::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    fn transport(partial_bytes_max: usize) -> ClientTransport {
+        let partial_bytes_max = partial_bytes_max as u64;
+        let limits = TransportLimits { partial_bytes_max, ..TransportLimits::default() };
+        ClientTransport::new(limits, CallReporting::default(), TransportMetrics::default())
+    }
+
+    fn on(connection: u64) -> Claimant {
+        Claimant { connection, ..Claimant::default() }
+    }
+
+    #[test]
+    fn large_parts_beyond_the_budget_count_whole_and_end_at_twice_its_size() {
+        let transport = transport(4 * MB);
+        let used = || transport.partial_bytes().load().used;
+        let _within = transport.admit_part(on(0), 4 * MB, 4 * MB + 1).unwrap();
+        let _first_beyond = transport.admit_part(on(1), MB, 3 * MB).unwrap();
+        assert_eq!(used(), 5 * MB as u64);
+        assert!(transport.admit_part(on(2), 1, 3 * MB + 1).is_none());
+        let _last = transport.admit_part(on(2), 1, 3 * MB).unwrap();
+        assert_eq!(used(), 8 * MB as u64);
+        assert!(transport.admit_part(on(3), 1, SMALL_MESSAGE_BYTES_MAX + 1).is_none());
+        assert!(transport.admit_part(on(3), 1, SMALL_MESSAGE_BYTES_MAX).is_some());
+    }
+
+    /// Each of many connections sends large messages piece by piece, in any order.
+    #[test]
+    fn parts_of_any_number_of_connections_are_bounded_and_some_complete() {
+        for seed in 0..100 {
+            let mut random = quorate_random::SplitMix64::new(seed);
+            let bytes_max = (2 + random.index(30)) * MB;
+            let transport = transport(bytes_max);
+            let mut parts: Vec<_> = (0..=random.index(300)).map(|_| (0, None)).collect();
+            let mut completed = 0;
+            for _ in 0..5_000 {
+                let nth = random.index(parts.len());
+                let (bytes, permit) = &mut parts[nth];
+                *permit = None;
+                *bytes += 1 + random.index(MB / 4);
+                if *bytes >= MB {
+                    completed += 1;
+                } else {
+                    *permit = transport.admit_part(on(nth as u64), *bytes, MB);
+                }
+                *bytes *= usize::from(permit.is_some());
+                let held: usize = parts.iter().map(|(bytes, _)| bytes).sum();
+                assert!(held <= 2 * bytes_max, "seed {seed}");
+            }
+            assert!(completed > 0, "seed {seed}");
+        }
     }
 }

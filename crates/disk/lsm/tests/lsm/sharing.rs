@@ -137,3 +137,19 @@ fn earlier_lists_are_forgotten_gradually() {
         assert_eq!(engine.cached_bytes() > 2 * cache_bytes, grows);
     }
 }
+
+#[test]
+fn cache_grows_for_repeated_lists_with_one_key_in_each_block() {
+    let cache_bytes = 32 << 10;
+    let config = LsmConfig { cache_bytes, grown_cache_bytes: 1 << 20, ..LsmConfig::default() };
+    let mut engine = filled(3000, config);
+    engine.commit(Batch::new(), Durability::Durable).unwrap();
+    (0..40).for_each(|_| drop(look_up(&engine, 4)));
+    assert!(engine.cached_bytes() > 15 * 3000, "{}", engine.cached_bytes());
+}
+
+#[test]
+fn lone_value_in_memory_keeps_no_chunk_of_others_alive() {
+    let engine = filled(20_000, LsmConfig::default());
+    assert_eq!(copies(&look_up(&engine, 60)), 1);
+}

@@ -23,10 +23,14 @@ const ANSWER_BYTES_MIN: usize = 2 << 20;
 const QUEUE_SHARE: usize = 8;
 /// It gets this much under any limit: a leader's window, and one message beyond it.
 const QUEUE_BYTES_MIN: usize = 4 << 20;
-/// Partly received requests, and the writes that wait, each get half of what exceeds this. They are
-/// refused beyond that, so their bounds apply only where the process would soon be killed.
-const REQUESTS_BASE_BYTES: usize = 48 << 20;
-/// Each has room for this many of the largest requests under any limit; a connection may take half.
+/// All connections together get this fraction of what exceeds the base, whatever they hold.
+const CLIENT_SHARE: usize = 2;
+/// Partly received requests get this fraction of that, and may use it twice over. Waiting writes
+/// get as much. So requests are refused before their connections have to be closed.
+const REQUEST_SHARE: u64 = 3;
+/// The part of the connections' memory that is left to their other calls.
+const OTHER_CALLS_BYTES: u64 = 4 << 20;
+/// Under any limit there is room for this many of the largest requests to wait.
 const WAITING_REQUESTS_MIN: u64 = 4;
 /// A full memtable may double while the one before it is written.
 const MEMTABLES_PER_ENGINE: usize = 3;
@@ -123,21 +127,33 @@ impl ServerConfig {
                 (limit_bytes.saturating_sub(BASE_BYTES) / ANSWER_SHARE).max(ANSWER_BYTES_MIN);
             self.limits.answer_bytes_max = self.limits.answer_bytes_max.min(share as u64);
         }
-        let share = (limit_bytes.saturating_sub(REQUESTS_BASE_BYTES) / 2) as u64;
-        let share = share.max(WAITING_REQUESTS_MIN * u64::from(self.max_request_bytes));
-        for (bound, usual_bound) in [
-            (&mut self.limits.partial_bytes_max, usual.limits.partial_bytes_max),
-            (&mut self.limits.proposal_bytes_waiting_max, usual.limits.proposal_bytes_waiting_max),
-        ] {
-            if *bound == usual_bound {
-                *bound = share.min(usual_bound);
-            }
-        }
+        self.fit_connections(limit_bytes, &usual);
         self.limits.proposal_bytes_max = self.limits.proposal_bytes_max.min(budget.queue as u64);
         // An apply batch goes into the memtable whole, however full that is.
         self.store_limits.run_bytes_max = self.store_limits.run_bytes_max.min(budget.memtable);
         self.cache_budget = budget;
         self
+    }
+
+    /// Lowers the bounds on what clients make the member hold, unless flags have set them.
+    fn fit_connections(&mut self, limit_bytes: usize, usual: &Self) {
+        let limits = &mut self.limits;
+        let waiting_bytes_min = WAITING_REQUESTS_MIN * u64::from(self.max_request_bytes);
+        let least = usize::try_from(2 * waiting_bytes_min).unwrap_or(usize::MAX);
+        let share = (limit_bytes.saturating_sub(BASE_BYTES) / CLIENT_SHARE).max(least);
+        let usual_bytes = usual.limits.client_bytes_max;
+        if limits.client_bytes_max != usual_bytes || share >= usual_bytes {
+            return;
+        }
+        limits.client_bytes_max = share;
+        let share = (share as u64).saturating_sub(OTHER_CALLS_BYTES) / REQUEST_SHARE;
+        if limits.partial_bytes_max == usual.limits.partial_bytes_max {
+            limits.partial_bytes_max = share;
+        }
+        let waiting = &mut limits.proposal_bytes_waiting_max;
+        if *waiting == usual.limits.proposal_bytes_waiting_max {
+            *waiting = share.max(waiting_bytes_min).min(*waiting);
+        }
     }
 }
 
@@ -191,6 +207,11 @@ mod tests {
             let entries = as_follower.max(as_leader) + 2 * node.apply_bytes_max;
             let caches = total(config.cache_budget, 1) as u64;
             assert!(BASE_BYTES as u64 + caches + entries <= limit as u64, "{limit}");
+            let limits = &config.limits;
+            assert!(BASE_BYTES + 2 * limits.client_bytes_max <= limit + 1, "{limit}");
+            let requests = 2 * limits.partial_bytes_max + limits.proposal_bytes_waiting_max;
+            let is_fitted = limits.client_bytes_max < 2 << 30;
+            assert!(!is_fitted || requests <= limits.client_bytes_max as u64, "{limit}");
             assert!(node.cache_bytes_max <= config.cache_budget.raft_log as u64, "{limit}");
             assert!(config.store_limits.run_bytes_max <= config.cache_budget.memtable, "{limit}");
             let sent = node.raft.inflight_bytes_max + node.raft.append_bytes_max;
@@ -217,20 +238,24 @@ mod tests {
     }
 
     #[test]
-    fn waiting_requests_fit_the_memory_unless_a_flag_sets_their_size() {
+    fn connections_fit_the_memory_unless_a_flag_sets_their_size() {
         let fitted = |config: &ServerConfig, mebibytes: usize| {
             let limits = config.clone().within_memory(mebibytes << 20).limits;
-            [limits.partial_bytes_max >> 20, limits.proposal_bytes_waiting_max >> 20]
+            let all = limits.client_bytes_max as u64;
+            [all, limits.partial_bytes_max, limits.proposal_bytes_waiting_max].map(|it| it >> 20)
         };
         let mut config = ServerConfig::default();
-        let usual = [0, 64, 256, 1048, 4096].map(|limit| fitted(&config, limit));
-        assert_eq!(usual, [[6, 6], [8, 8], [104, 104], [500, 256], [1024, 256]]);
-        config.max_request_bytes = 10 << 20;
-        assert_eq!(fitted(&config, 64), [40, 40]);
+        let usual = [0, 64, 256, 2080, 4128].map(|limit| fitted(&config, limit));
+        let large = [2048, 1024, 256];
+        assert_eq!(usual, [[12, 2, 6], [16, 4, 6], [112, 36, 36], [1024, 340, 256], large]);
+        config.max_request_bytes = 11 << 20;
+        assert_eq!(fitted(&config, 64), [88, 28, 44]);
         config.limits.partial_bytes_max = 70 << 20;
-        assert_eq!(fitted(&config, 64), [70, 40]);
         config.limits.proposal_bytes_waiting_max = 90 << 20;
-        assert_eq!(fitted(&config, 64), [70, 90]);
+        assert_eq!(fitted(&config, 64), [88, 70, 90]);
+        let mut config = ServerConfig::default();
+        config.limits.client_bytes_max = 50 << 20;
+        assert_eq!(fitted(&config, 64), [50, 1024, 256]);
     }
 
     #[test]

@@ -7,15 +7,32 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    sync::OnceLock,
 };
 
 use quorate_etcd_member::ServerConfig;
 
+/// Below this limit, the memory that a burst has just freed can be more than is left.
+const SMALL_LIMIT_BYTES: usize = 256 << 20;
+
+static STOP_RETAINING: OnceLock<fn()> = OnceLock::new();
+
+/// Sets the function that makes the allocator return freed memory to the system at once. That
+/// costs CPU, so it is called only under a small limit. Only the first call has an effect.
+pub fn on_small_memory(stop_retaining: fn()) {
+    STOP_RETAINING.get_or_init(|| stop_retaining);
+}
+
 /// `config` with caches that fit the memory of this process.
 pub(super) fn fit(config: &ServerConfig) -> ServerConfig {
-    let Some(limit_bytes) = limit_bytes(&|path| fs::read_to_string(path).ok()) else {
-        return config.clone();
-    };
+    fit_to(config, limit_bytes(&|path| fs::read_to_string(path).ok()))
+}
+
+fn fit_to(config: &ServerConfig, limit_bytes: Option<usize>) -> ServerConfig {
+    let Some(limit_bytes) = limit_bytes else { return config.clone() };
+    if let Some(stop_retaining) = STOP_RETAINING.get().filter(|_| limit_bytes < SMALL_LIMIT_BYTES) {
+        stop_retaining();
+    }
     tracing::info!(limit_bytes, "the caches are sized for this much memory");
     config.clone().within_memory(limit_bytes)
 }
@@ -63,6 +80,8 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     const UNIFIED: &str = "30 24 0:26 / /cg rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate";
@@ -101,6 +120,17 @@ mod tests {
         ];
         assert_eq!(limit(mounts, groups, &files), Some(500));
         assert_eq!(limit(mounts, "4:memory:/docker/b\n", &files), Some(1_024_000));
+    }
+
+    #[test]
+    fn allocator_retains_no_memory_under_a_small_limit() {
+        thread_local!(static IS_STOPPED: Cell<bool> = const { Cell::new(false) });
+        on_small_memory(|| IS_STOPPED.set(true));
+        let stops = [None, Some(256 << 20), Some((256 << 20) - 1)].map(|limit_bytes| {
+            fit_to(&ServerConfig::default(), limit_bytes);
+            IS_STOPPED.take()
+        });
+        assert_eq!(stops, [false, false, true]);
     }
 
     #[test]

@@ -61,6 +61,7 @@ use signal_hook::{
 };
 
 pub use self::announce::{log_ready, warn_if_breakable, warn_if_open_to_others};
+pub use self::memory::on_small_memory;
 use self::{
     announce::log_settings,
     bootstrap::{join, replace},

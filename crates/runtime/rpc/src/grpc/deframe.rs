@@ -198,10 +198,10 @@ impl MessageReader {
         if bytes == 0 {
             (self.deframer.whole, self.charge) = (Bytes::new(), None);
         } else {
-            let budget = self.connection.transport.partial_bytes();
             let principal = self.principal.unwrap_or_else(|| self.connection.principal());
             let claimant = Claimant { connection: self.connection.id, principal };
-            self.partial = budget.try_acquire_in_share(claimant, bytes as u64);
+            let whole_bytes = bytes + self.deframer.missing_bytes();
+            self.partial = self.connection.transport.admit_part(claimant, bytes, whole_bytes);
         }
         bytes == 0 || self.partial.is_some()
     }
