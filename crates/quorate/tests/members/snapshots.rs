@@ -203,7 +203,7 @@ async fn backup_of_a_too_deep_state_lists_only_the_groups_that_exist() {
 #[tokio::test]
 async fn backup_waits_for_a_group_that_the_factory_is_opening() {
     let cluster = Cluster::new(28963, 1);
-    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (release, released) = channel::<()>();
     let released = Mutex::new(released);
     let config = cluster.config(1).groups(move |_| {
         _ = released.lock().unwrap().recv();
