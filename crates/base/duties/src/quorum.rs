@@ -49,7 +49,7 @@ impl QuorumView {
         if follows || voters == 0 {
             // A member that has just joined knows no voters yet.
         } else if up < needed {
-            let what = format!("Only {up} of {voters} voters can be reached");
+            let what = format!("This member reaches only {up} of {voters} voters");
             findings.push(match self.votes_needed {
                 None => NO_MAJORITY.finding(Critical, format!("{what}, which is not a majority.")),
                 Some(_) => NO_MAJORITY
@@ -57,7 +57,9 @@ impl QuorumView {
                     .with_remedy(format!("Start or reconnect {names}.")),
             });
         } else if self.leader.is_none() {
-            findings.push(NO_LEADER.finding(Critical, "There is no leader: nothing is written."));
+            // The others may have a leader that ignores this member.
+            let what = "This member knows no leader, so it cannot write.";
+            findings.push(NO_LEADER.finding(Critical, what));
         } else if up == needed && !down.is_empty() {
             let what =
                 format!("{up} of {voters} voters can be reached: one more failure stops writes.");
@@ -87,7 +89,7 @@ mod tests {
     use super::*;
 
     /// Members 1, 2, ... as member 1 sees them: `V` votes, `L` learns; lower case is down.
-    fn found(members: &str, leader: Option<u64>, votes_needed: Option<usize>) -> String {
+    fn view(members: &str, leader: Option<u64>, votes_needed: Option<usize>) -> QuorumView {
         let member = |(id, letter): (u64, char)| QuorumMember {
             id,
             name: format!("m{id}"),
@@ -95,9 +97,21 @@ mod tests {
             is_reached: letter.is_uppercase(),
         };
         let members = (1..).zip(members.chars()).map(member).collect();
-        let findings = QuorumView { me: 1, leader, members, votes_needed }.findings();
+        QuorumView { me: 1, leader, members, votes_needed }
+    }
+
+    fn found(members: &str, leader: Option<u64>, votes_needed: Option<usize>) -> String {
+        let findings = view(members, leader, votes_needed).findings();
         let mark = |it: &HealthFinding| if it.severity == Critical { "!" } else { "" };
         findings.iter().map(|it| it.code.clone() + mark(it)).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn member_without_a_leader_speaks_only_for_itself() {
+        for (members, needed) in [("VVV", None), ("Vvv", None), ("VVvv", Some(3))] {
+            let what = view(members, None, needed).findings().remove(0).what;
+            assert!(what.starts_with("This member "), "{what}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 crate::finding_codes! {
     NO_MAJORITY = "no-majority",
-        "Fewer than a majority of the voters answer, so nothing is written.",
+        "A member reaches fewer than a majority of the voters, so it cannot write.",
         "Start or reconnect the missing members. If they are lost for good, restore a backup, or start one survivor with --force-new-cluster. With --consensus accountable or bft, restore what `quorate export` saves of a survivor.";
 
     MEMBER_DOWN = "member-down",
@@ -10,7 +10,7 @@ crate::finding_codes! {
         "Start it. If its machine is lost, replace it with `quorate ctl member replace`.";
 
     NO_LEADER = "no-leader",
-        "A majority is connected, but has no leader, so nothing is written.",
+        "A member reaches a majority of the voters, but knows no leader, so it cannot write.",
         "If it lasts, look at `quorate ctl endpoint network --cluster`, and at the members' logs.";
 
     EVEN_VOTERS = "even-voters",

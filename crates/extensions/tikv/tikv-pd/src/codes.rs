@@ -22,7 +22,7 @@ quorate_duties::finding_codes! {
         "Save a backup and check both disks. Then replace the wrong replica with `quorate ctl region move`.";
 
     PLACEMENT_NO_LEADER = "placement-no-leader",
-        "Placement has no leader, so there are no timestamps, transactions, splits or repairs.",
+        "A store knows no leader of placement, so it has no timestamps, transactions, splits or repairs.",
         "Start a majority of the stores of region 1, with their directories. If they are lost for good, run `quorate ctl store recover`.";
 
     STORE_NOT_OPEN = "store-not-open",

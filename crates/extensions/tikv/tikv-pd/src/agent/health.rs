@@ -206,7 +206,8 @@ impl PdAgent {
         report.check("addresses of stores", core.shared_addresses(&state));
         let leaderless = now.saturating_sub(state.watch.led_at);
         let leaderless = (leaderless >= LEADERLESS_GRACE).then(|| {
-            let what = format!("Placement has had no leader for {}.", seconds(leaderless));
+            let what =
+                format!("This store has known no leader of placement for {}.", seconds(leaderless));
             codes::PLACEMENT_NO_LEADER.finding(Critical, what)
         });
         report.check("placement's leader", leaderless);
