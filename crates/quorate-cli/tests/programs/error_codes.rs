@@ -87,6 +87,31 @@ fn every_code_is_provoked_by_each_of_its_words() {
     }
 }
 
+#[test]
+fn closed_connection_is_a_tls_mismatch_only_on_evidence() {
+    let all = Provoked::default();
+    let get = |scheme: &str, port: u16| {
+        let flags = format!("--dial-timeout 1m --insecure-skip-tls-verify={}", scheme == "https");
+        format!("ctl get a {flags} --endpoints {scheme}://127.0.0.1:{port}")
+    };
+    for scheme in ["http", "https"] {
+        // Like a member that is killed, it takes one connection and refuses the next.
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            drop(listener);
+            stream.read_exact(&mut [0]).unwrap();
+        });
+        all.check(&get(scheme, port), "can't connect", "unreachable");
+        server.join().unwrap();
+    }
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let (_server, _) = start_with(home.path(), port, &[]);
+    all.check(&get("https", port), "it speaks no TLS", "tls-mismatch");
+}
+
 /// A `ctl` command line with timeouts long enough for a busy machine.
 fn at(port: u16, verb: &str) -> String {
     format!("ctl --dial-timeout 1m --command-timeout 1m --endpoints 127.0.0.1:{port} {verb}")

@@ -98,6 +98,12 @@ impl Target {
         Self { is_http1: true, ..self }
     }
 
+    /// The same address, without TLS.
+    #[must_use]
+    pub fn without_tls(self) -> Self {
+        Self { tls: None, ..self }
+    }
+
     /// Whether connections use TLS.
     pub fn is_secure(&self) -> bool {
         self.tls.is_some()

@@ -320,15 +320,15 @@ impl Session {
         let address = target.tcp_address().map(str::to_owned);
         let named =
             target.endpoint().user_agent(concat!("quorate-ctl/", env!("CARGO_PKG_VERSION")));
-        let mut target = named.unwrap_or_else(|_| target.endpoint());
-        target = target.connect_timeout(self.global.dial_timeout);
+        let mut settings = named.unwrap_or_else(|_| target.endpoint());
+        settings = settings.connect_timeout(self.global.dial_timeout);
         if !self.global.keepalive_time.is_zero() {
-            target = target
+            settings = settings
                 .http2_keep_alive_interval(self.global.keepalive_time)
                 .keep_alive_timeout(self.global.keepalive_timeout);
         }
         let timeout = self.global.dial_timeout;
-        let error = match connector.connect(&target).await {
+        let mut error = match connector.connect(&settings).await {
             Err(error) => match greeting.get().and_then(|reply| reply.policy_refusal()) {
                 Some(refusal) => DialError::Failed(refusal),
                 None => DialError::of(&error),
@@ -350,6 +350,9 @@ impl Session {
             && self.is_peer_port(address, is_secure).await
         {
             return Err("this is the peer port of a member, and no client port".to_owned());
+        }
+        if matches!(error, DialError::Closed) {
+            error = Box::pin(DialError::of_closed(target, timeout)).await;
         }
         Err(error.text(is_secure))
     }
