@@ -36,6 +36,26 @@ fn archive_and_standby_return_after_the_last_site_and_then_keep_sites_out() {
     });
 }
 
+#[test]
+fn archive_logs_no_failure_at_a_first_start_or_at_a_stop_without_a_majority() {
+    let home = tempfile::tempdir().unwrap();
+    let names = ["a", "b"];
+    let flags = |_: &str| "--archive-to=archive --archive-interval=10ms".to_owned();
+    let (mut members, _) = cluster(home.path(), &names, flags);
+    let log =
+        |name: &str| std::fs::read_to_string(home.path().join(format!("{name}.log"))).unwrap();
+    let leader = quorate_test_support::wait_for(|| {
+        let leader = names.iter().position(|name| log(name).contains("archived a full copy"));
+        leader.ok_or_else(|| "no member has archived a full copy".to_owned())
+    });
+    // The leader's next round waits for a majority until the stop ends it.
+    assert!(!members.remove(1 - leader).end(Signal::KILL).success());
+    wait_logged(&home.path().join(format!("{}.log", names[leader])), "no leader: nothing is");
+    assert!(members.remove(0).end(Signal::TERM).success());
+    let log = log(names[leader]);
+    assert!(!log.contains("archiving has failed"), "{log}");
+}
+
 /// A Go client that hears so drops its token, and is then refused at every endpoint.
 #[test]
 fn standby_without_users_does_not_say_that_authentication_is_off() {

@@ -86,6 +86,12 @@ impl Archiving {
         self.handle.standby_refusal().is_some_and(|it| it != StandbyRefusal::NotEmpty)
     }
 
+    /// Whether the member is stopping or has ceased to lead, so that a round is expected to fail.
+    fn is_interrupted(&self) -> bool {
+        self.stop.has_begun()
+            || self.handle.status().leader != Some(self.handle.identity().member_id)
+    }
+
     fn has_stores(&self) -> bool {
         !matches!(self.handle.reader().store_table(), Ok(None))
     }
@@ -206,6 +212,8 @@ struct Leading {
     round: Option<Moment>,
     inspected: Moment,
     is_failing: bool,
+    /// A failure was logged as an error, and no round has succeeded since.
+    is_reported: bool,
 }
 
 impl Segments {
@@ -278,7 +286,8 @@ impl Segments {
             return (None, None);
         }
         let since = self.shared.runtime.now();
-        let leading = Leading { since, round: None, inspected: since, is_failing: false };
+        let leading =
+            Leading { since, round: None, inspected: since, is_failing: false, is_reported: false };
         let period = self.shared.idle.saturating_add(self.shared.health.lag_max());
         let audit = (leader.is_some() && !leads).then(|| Audit::new(since + FILL_WAIT, period));
         (leads.then_some(leading), audit)
@@ -320,17 +329,27 @@ impl Segments {
         let begun = self.shared.runtime.now();
         let before = self.archiver.progress();
         leading.round = Some(begun);
+        // A new cluster reaches the feature level of timelines before it serves, and may do so in
+        // the middle of a round. The next round records the timeline.
+        let is_starting = !self.shared.handle.serves() && !leading.is_failing;
         let outcome = self.round(leading).await;
         self.shared.retention_record.note_round(&self.archiver);
         health::count_progress(&self.shared.metrics, before, self.archiver.progress());
         *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
         let failure = outcome.err().map(|error| format!("{error:#}"));
+        leading.is_failing = failure.is_some();
+        if let Some(reason) = &failure
+            && (is_starting || self.shared.is_interrupted())
+        {
+            tracing::debug!(reason, "a round of the archive was interrupted");
+            return;
+        }
         match &failure {
-            Some(error) if !leading.is_failing => tracing::error!(error, "archiving has failed"),
-            None if leading.is_failing => tracing::info!("archiving has resumed"),
+            Some(error) if !leading.is_reported => tracing::error!(error, "archiving has failed"),
+            None if leading.is_reported => tracing::info!("archiving has resumed"),
             _ => {}
         }
-        leading.is_failing = failure.is_some();
+        leading.is_reported = leading.is_failing;
         self.shared.health.note_proof(!leading.is_failing && self.archiver.base().is_some());
         if leading.is_failing {
             self.bases.make_room();

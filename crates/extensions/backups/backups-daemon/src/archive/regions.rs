@@ -160,9 +160,18 @@ impl Regions {
                     }
                     self.health.note_round(begun, None, is_after_gap);
                 }
+                Err(error) if self.shared.is_interrupted() => {
+                    let reason = format!("{error:#}");
+                    tracing::debug!(reason, "a round of the regions' archive was interrupted");
+                    // A stop would cut the usual pause short.
+                    self.pause(ROUND_RETRY, true).await;
+                    continue;
+                }
                 Err(error) => {
                     let error = format!("{error:#}");
-                    if !std::mem::replace(&mut is_failing, true) {
+                    if self.pending.exists() {
+                        tracing::debug!(reason = error, "the archive waits for the regions");
+                    } else if !std::mem::replace(&mut is_failing, true) {
                         tracing::error!(error, "archiving the regions has failed");
                     }
                     self.shared.metrics.failures.increment();
@@ -248,6 +257,9 @@ impl Regions {
         };
         let failure = write().err().map(|error| format!("{error:#}"));
         self.shared.retention_record.ask_for_expiry();
+        if failure.is_some() && self.shared.stop.has_begun() {
+            return None;
+        }
         let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
         self.shared.metrics.failures.add(failure.is_some().into());
         if let Some(error) = failure.as_ref().filter(|_| !was_failing) {

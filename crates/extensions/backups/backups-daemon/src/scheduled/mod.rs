@@ -36,7 +36,10 @@ use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
 use quorate_archive_target::{Directory, Target};
 use quorate_duties::BackupPart;
-use quorate_etcd_api::{backend::Backend, metrics::Metrics};
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    metrics::Metrics,
+};
 use quorate_etcd_archive::lineage::{LOOSE_FILES_FOLDER, Ledger};
 use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
@@ -300,9 +303,13 @@ impl<M: SavedMember> Freshness<M> {
                 early.note(auth_revision, taken.is_ok());
             }
             if let Err(error) = taken {
+                let is_stopping = matches!(error.downcast_ref(), Some(ServerError::Stopped));
                 let error = format!("{error:#}");
                 self.fail(part, error.clone());
                 match part {
+                    BackupPart::Keys | BackupPart::Regions if is_stopping => {
+                        tracing::info!("a backup was given up, since the member is stopping");
+                    }
                     BackupPart::Keys => tracing::error!(error, "a backup failed"),
                     BackupPart::Regions => tracing::error!(error, "a backup of regions failed"),
                 }
