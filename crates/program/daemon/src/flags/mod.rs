@@ -228,8 +228,8 @@ fn unknown_variable<'v>(
     in_force: impl Fn(&str) -> Option<&'v str>,
 ) -> Result<(), String> {
     let loss = Protects::of_unknown_variable(name.trim_start_matches("ETCD_"), value, in_force);
-    // Some images of etcd offer this one. Its name resembles the password for discovery.
-    let hint = if name == "ETCD_ROOT_PASSWORD" {
+    // Some images of etcd offer these. Their names resemble those of other passwords.
+    let hint = if matches!(name, "ETCD_ROOT_PASSWORD" | "ETCD_ROOT_PASSWORD_FILE") {
         ", so it does not turn authentication on; add the user and role `root`, and run \
          `quorate ctl auth enable`"
             .to_owned()

@@ -141,11 +141,16 @@ fn tls_is_for_https_urls_and_as_etcd_has_it() {
 
 #[test]
 fn root_password_of_an_image_is_answered_with_the_commands() {
-    let Ok(Action::Serve(settings)) = asked("", &[("ETCD_ROOT_PASSWORD", "secret")]) else {
-        panic!("not taken")
-    };
-    let [warning] = &settings.warnings[..] else { panic!("{:?}", settings.warnings) };
-    assert!(warning.contains("ctl auth enable") && !warning.contains("did you mean"), "{warning}");
+    for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
+        let Ok(Action::Serve(settings)) = asked("", &[(name, "secret")]) else {
+            panic!("not taken")
+        };
+        let [warning] = &settings.warnings[..] else { panic!("{:?}", settings.warnings) };
+        assert!(
+            warning.contains("ctl auth enable") && !warning.contains("did you mean"),
+            "{warning}"
+        );
+    }
 }
 
 #[test]
