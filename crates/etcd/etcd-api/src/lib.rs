@@ -63,4 +63,4 @@ pub use handle::tikv_clients::SAFE_POINT_KEY;
 pub use quorate_etcd_common::json;
 pub use quorate_rpc::admission::{Division, Load};
 pub use settings::{HttpAccess, Layers, MESSAGE_OVERHEAD_BYTES, Settings};
-pub use tikv::{CallUser, TikvSide, Users};
+pub use tikv::{CallUser, JoinedStores, TikvSide, Users};

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Weak};
 
 use http::HeaderMap;
-use quorate_etcd_kv::auth::Privilege;
+use quorate_etcd_kv::auth::{AuthChange, Privilege};
 use quorate_rpc::{ClientInfo, metrics::MetricsPage};
 
 use crate::backend::{ServerError, layers::LayerFuture};
@@ -21,6 +21,13 @@ pub trait TikvSide: fmt::Debug + Send + Sync {
 
     /// Adds its metrics to the member's page.
     fn write_metrics(&self, page: &mut MetricsPage);
+}
+
+/// The stores that are not members, each of which checks its clients against a copy of the users.
+pub trait JoinedStores: Send + Sync {
+    /// Waits until they follow `change`, which this member has applied, if it restricts access. It
+    /// fails in a bounded time if one of them may still go by the earlier rules.
+    fn confirm<'a>(&'a self, change: &'a AuthChange) -> LayerFuture<'a, ()>;
 }
 
 /// A member's users, for the calls of TiKV's API that need the role `root`.

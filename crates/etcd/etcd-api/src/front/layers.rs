@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use quorate_etcd_kv::{Command, ReadError, auth::Access};
+use quorate_etcd_kv::{
+    Command, ReadError,
+    auth::{Access, AuthChange},
+};
 
 use super::Front;
 use crate::{
@@ -12,6 +15,7 @@ use crate::{
         layers::{BackendLayers, LeaseClock},
     },
     sites::{Confirmation, KeyRead, NO_LAYER, SiteLayer, WriteRoute},
+    tikv::JoinedStores,
 };
 
 impl Front {
@@ -59,6 +63,13 @@ impl Front {
         let Some(layer) = self.site_layer()? else { return Ok(None) };
         self.permitted(wanted)?;
         Ok(Some(layer.admit_read(read, self.levels.as_deref()).await?))
+    }
+
+    /// Proposes a change of users or roles, and waits until the joined stores follow it too.
+    pub(crate) async fn propose_auth_change(&self, change: AuthChange) -> Result<(), ServerError> {
+        self.propose(change.clone().into()).await?;
+        let Some(stores) = self.settings.layer::<dyn JoinedStores>() else { return Ok(()) };
+        stores.confirm(&change).await.map_err(ServerError::after_apply)
     }
 
     /// The backend's clock of leases, if that is replicated.

@@ -18,7 +18,7 @@ pub type Changed = pb::AuthEnableResponse;
 /// Changes users or roles.
 ///
 /// # Errors
-/// Those of a proposal.
+/// Those of a proposal; a joined store has not confirmed the change.
 pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, ServerError> {
     front.audit(format_args!("{change:?}"));
     // A member that lags behind a raise of the feature level would choose the earlier form.
@@ -33,7 +33,7 @@ pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, Server
     if matches!(&change, AuthChange::RoleAdd(name) if auth.is_built_in(name)) {
         return Err(AuthError::RoleExists.into());
     }
-    front.propose(auth.proposed_form(change).into()).await?;
+    front.propose_auth_change(auth.proposed_form(change)).await?;
     Ok(Changed { header: Some(front.header()) })
 }
 

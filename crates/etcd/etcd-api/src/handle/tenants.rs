@@ -65,7 +65,7 @@ pub async fn change(front: &Front, request: TenantChange) -> Result<TenantsRespo
     if let AuthChange::QuotaSet(quota) = &change {
         count_first(front, quota).await?;
     }
-    front.propose(change.into()).await?;
+    front.propose_auth_change(change).await?;
     list(front, TenantsRequest { serializable: true }).await.map_err(ServerError::after_apply)
 }
 

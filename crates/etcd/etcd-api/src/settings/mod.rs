@@ -75,6 +75,7 @@ impl Settings {
     /// | [`dyn ConsolePages`](crate::console::ConsolePages) | `/ui`, wherever the JSON gateway is | not found |
     /// | [`dyn AdviceService`](crate::handle::advice::AdviceService) | the adviser's calls | they are refused |
     /// | [`dyn TikvSide`](TikvSide) | the calls of TiKV's clients | they are plain calls |
+    /// | [`dyn JoinedStores`](crate::JoinedStores) | changes of users and roles | no store is awaited |
     /// | [`dyn SiteLayer`](SiteLayer) | consistency levels | they are refused |
     /// | [`dyn TimelineLayer`](crate::handle::timeline::TimelineLayer) | `quorate.Timeline` | it is refused |
     /// | [`dyn StandbyLayer`](crate::standby::StandbyLayer) | `quorate.Standby` | it is refused |

@@ -12,6 +12,7 @@ use quorate_etcd_kv::{
 };
 use quorate_host::Waiter;
 use quorate_node::Scope;
+use quorate_raft::NodeId;
 
 use super::Handle;
 
@@ -48,6 +49,11 @@ impl Handle {
     pub fn lacks_restored_majority(&self) -> bool {
         self.unfinished_restore().awaits_members
             && !crate::unfinished_restore::has_majority(&self.0)
+    }
+
+    /// The ids of all members, without a read of the state.
+    pub fn member_ids(&self) -> Vec<NodeId> {
+        self.0.replica.members().members().into_iter().collect()
     }
 
     /// Whether etcd's authentication is on, as this member has applied it.

@@ -6,6 +6,7 @@ use anyhow::Context;
 use quorate_advice_daemon::AdviserPart;
 use quorate_assembly::{Directories, Member, MemberPart, Ports, StopStage, Stopping};
 use quorate_console::StoreSource;
+use quorate_etcd_api::JoinedStores;
 use quorate_etcd_server::Handle;
 use quorate_tasks::Task;
 
@@ -29,6 +30,10 @@ pub(crate) fn attach(member: &mut Member) {
     let tls = member.process.config.client_tls.clone();
     let admission =
         Arc::new(StoreAdmission::new(&ports.runtime, member.handle.clone(), regions.as_ref(), tls));
+    let dialer = crate::dialer::of(&ports, member.process.config.peer_tls.clone());
+    let confirmations = Arc::new(admission.confirmations(dialer));
+    member.attachments.layers.insert::<Arc<dyn JoinedStores>>(Arc::clone(&confirmations) as _);
+    member.attachments.tickers.push(Arc::new(move || confirmations.tick()));
     member.store_answers = Some(Arc::new(move |question| {
         let admission = Arc::clone(&admission);
         Box::pin(async move { admission.answer(&question).await })

@@ -17,13 +17,17 @@ use quorate_tls::Tls;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
-    Regions,
+    Confirmations, Regions,
     gate::Gate,
     member_certificates::own_certificate,
     need,
-    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion, UsersPage},
+    questions::{
+        ClusterView, LeasesAnswer, StoreAnswer, StoreAnswerFrame, StoreQuestion, UsersPage,
+    },
     users::{Derived, UserList},
+    view_leases::ViewLeases,
 };
+use crate::StoreDialer;
 
 /// The time that a request waits for etcd's Raft group. The store's own timeout is longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -44,6 +48,7 @@ pub(crate) struct StoreAdmission {
     client_tls: Option<Arc<Tls>>,
     /// The encoded [`UserList`].
     users: Derived<Bytes>,
+    leases: Arc<ViewLeases>,
 }
 
 impl StoreAdmission {
@@ -61,6 +66,17 @@ impl StoreAdmission {
             slots: Semaphore::new(JOINED_STORES_MAX),
             client_tls,
             users: Derived::new(),
+            leases: Arc::new(ViewLeases::new(runtime.now())),
+        }
+    }
+
+    /// The layer that waits for the stores which this member and the others have admitted.
+    pub(crate) fn confirmations(&self, dialer: Arc<dyn StoreDialer>) -> Confirmations {
+        Confirmations {
+            runtime: self.runtime.clone(),
+            handle: self.handle.clone(),
+            dialer,
+            leases: Arc::clone(&self.leases),
         }
     }
 
@@ -98,6 +114,11 @@ impl StoreAdmission {
                 None if question.store != 0 => return Ok(StoreAnswer::Foreign(cluster_id)),
                 None => anyhow::bail!("the cluster has no stores yet: start members with --tikv"),
             };
+            // After the barrier, so that every later view has the change that the caller awaits.
+            if question.wants_leases {
+                let remaining_ms = self.leases.remaining_ms(self.runtime.now(), &table);
+                return Ok(StoreAnswer::Leases(LeasesAnswer { remaining_ms }));
+            }
             if let Some(reason) = too_old(question, handle.reader().feature_level()?) {
                 return Ok(StoreAnswer::Refused(reason));
             }
@@ -108,6 +129,9 @@ impl StoreAdmission {
                     outcome.await?;
                 }
                 JoinDecision::Admit => {
+                    if let Some(store) = table.of_directory(question.directory) {
+                        self.leases.grant(self.runtime.now(), store.id);
+                    }
                     let auth = handle.users();
                     if let Some(from) = question.users_from {
                         let list =

@@ -9,6 +9,7 @@
 //! | `total_loss` | `store recover` at a member whose store is missing |
 //! | `joined` | the process of a store that is not a member |
 //! | `questions`, `admission` | the requests of such a store, and a member's replies |
+//! | `confirmation`, `view_leases` | the wait until such stores follow a change of access |
 //! | `cluster` | the state of etcd's group that both kinds of store need |
 //! | `driver` | the task that opens the files, and then runs the timers |
 //! | `steps` | the count in a running store's directory, by which old copies are known |
@@ -28,6 +29,7 @@ mod access;
 mod admission;
 mod checked_file;
 mod cluster;
+mod confirmation;
 mod directory;
 mod driver;
 mod duties;
@@ -49,6 +51,7 @@ mod sizes;
 mod steps;
 mod total_loss;
 mod users;
+mod view_leases;
 
 use std::{path::Path, sync::Arc};
 
@@ -59,7 +62,7 @@ use quorate_rpc::Service;
 use quorate_tasks::Task;
 use quorate_tikv_client::LocalDialer;
 
-pub(crate) use self::admission::StoreAdmission;
+pub(crate) use self::{admission::StoreAdmission, confirmation::Confirmations};
 use self::{
     cluster::StoreCluster,
     directory::StoreDirectory,

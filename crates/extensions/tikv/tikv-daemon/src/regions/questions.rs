@@ -1,5 +1,7 @@
 //! A joined store's request to a member, and the reply. Format: `docs/formats/stores.md`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_etcd_kv::StoreTable;
 use quorate_etcd_proto::etcdserverpb::Member;
@@ -37,6 +39,12 @@ pub(super) struct StoreQuestion {
     /// If set, the store asks for the encoded list of users from this byte on, instead of a view.
     #[prost(uint64, optional, tag = "10")]
     pub(super) users_from: Option<u64>,
+    /// If set, a member asks whether the store with this `directory` and `nonce` has these users.
+    #[prost(message, optional, tag = "11")]
+    pub(super) awaited: Option<AccessVersion>,
+    /// A member asks only for the leases of the views that another member has sent.
+    #[prost(bool, tag = "12")]
+    pub(super) wants_leases: bool,
     /// The highest feature level that it supports; 0 from a build that knows only the first with
     /// stores.
     #[prost(uint32, tag = "15")]
@@ -70,6 +78,31 @@ pub(super) enum StoreAnswer {
     /// A part of the list of users.
     #[prost(message, tag = "8")]
     Users(UsersPage),
+    /// Whether the joined store has the awaited users, or later ones.
+    #[prost(bool, tag = "9")]
+    Confirmed(bool),
+    /// The leases of the views that this member has sent.
+    #[prost(message, tag = "10")]
+    Leases(LeasesAnswer),
+}
+
+/// A state of the users and roles. Later states compare as greater: enabling authentication keeps
+/// the revision, and disabling it raises the revision.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub(super) struct AccessVersion {
+    /// The auth revision.
+    #[prost(uint64, tag = "1")]
+    pub(super) revision: u64,
+    #[prost(bool, tag = "2")]
+    pub(super) is_enabled: bool,
+}
+
+/// The time for which the joined stores may still trust a member's views.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct LeasesAnswer {
+    /// By the store's id.
+    #[prost(btree_map = "uint32, uint64", tag = "1")]
+    pub(super) remaining_ms: BTreeMap<u32, u64>,
 }
 
 /// A part of an encoded list of users.
@@ -125,6 +158,6 @@ pub(super) struct ClusterView {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct StoreAnswerFrame {
-    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub(super) answer: Option<StoreAnswer>,
 }

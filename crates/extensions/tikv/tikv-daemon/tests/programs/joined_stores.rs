@@ -211,6 +211,53 @@ fn stores_close_when_authentication_is_on_or_unknown() {
 }
 
 #[test]
+fn reply_to_auth_enable_waits_for_a_store_that_does_not_answer() {
+    let members = [(); 2].map(|()| Machine::new());
+    let store = Machine::new();
+    let programs = start_members(&members, &["--tikv --tikv-replicas=1", ""]);
+    let program = store.serve(&members[1].join_flag());
+    store.ctl("raw put key value");
+    members[0].ctl("user add root:secret");
+    let as_root =
+        |line: &str| members[0].try_ctl(&format!("--command-timeout=1m --user=root:secret {line}"));
+
+    // The store's lease comes from the other member, and may outlast the first call's wait.
+    program.signal(Signal::STOP);
+    if let Err(error) = members[0].try_ctl("--command-timeout=1m auth enable") {
+        assert!(error.contains("was applied") && error.contains("joined store 2"), "{error}");
+        as_root("auth enable").unwrap();
+    }
+    for member in &programs {
+        member.signal(Signal::STOP);
+    }
+    program.signal(Signal::CONT);
+    let answer = store.get("/pd/api/v1/stores");
+    assert!(["HTTP/1.1 503", "HTTP/1.1 403"].iter().any(|it| answer.starts_with(it)), "{answer}");
+}
+
+#[test]
+fn running_store_confirms_changes_of_access_and_a_dead_one_fails_only_tikv_auth() {
+    let [member, store] = [(); 2].map(|()| Machine::new());
+    let _member = member.serve("--tikv --tikv-replicas=1");
+    let program = store.serve(&member.join_flag());
+    store.ctl("raw put key value");
+    member.ctl("user add root:secret");
+    member.ctl("user add app:secret");
+    let as_root =
+        |line: &str| member.try_ctl(&format!("--command-timeout=1m --user=root:secret {line}"));
+    member.try_ctl("--command-timeout=1m auth enable").unwrap();
+    assert!(store.get("/pd/api/v1/stores").starts_with("HTTP/1.1 403"));
+    as_root("settings set tikv-auth on").unwrap();
+    as_root("settings set tikv-auth off").unwrap();
+
+    program.end(Signal::KILL);
+    let error = as_root("settings set tikv-auth on").unwrap_err();
+    assert!(error.contains("joined store 2") && error.contains("ignores tikv-auth"), "{error}");
+    // That call has waited for most of the store's lease.
+    as_root("user delete app").unwrap();
+}
+
+#[test]
 fn removal_that_costs_a_region_its_majority_is_refused() {
     let machines = [(); 3].map(|()| Machine::new());
     let _programs = start_members(&machines, &["--tikv"; 3]);

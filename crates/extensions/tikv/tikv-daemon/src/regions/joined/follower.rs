@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use crate::regions::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
     gate::Gate,
-    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
+    questions::{AccessVersion, ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
     users::{Policy, UserList},
 };
 use quorate_assembly::{
@@ -115,6 +115,20 @@ impl Follower {
         self.hurry();
     }
 
+    /// Whether clients are checked against `awaited` or a later state. If not, the store polls.
+    pub(super) fn confirm(&self, awaited: AccessVersion) -> bool {
+        let has_it = self.view().is_some_and(|view| {
+            let is_enabled = !view.is_auth_off;
+            // A member that sends no users has nothing more to tell.
+            (is_enabled && view.auth_revision == 0)
+                || AccessVersion { revision: view.auth_revision, is_enabled } >= awaited
+        });
+        if !has_it {
+            self.hurry();
+        }
+        has_it
+    }
+
     /// Triggers the next poll early.
     pub(super) fn hurry(&self) {
         self.hurried.notify_one();
@@ -192,9 +206,13 @@ impl Follower {
                 }
                 Ok(StoreAnswer::Foreign(cluster)) => format!("it belongs to cluster {cluster:x}"),
                 Ok(StoreAnswer::Later(reason)) => reason,
-                Ok(StoreAnswer::Need(_) | StoreAnswer::Certificate(_) | StoreAnswer::Users(_)) => {
-                    "it sent an unexpected reply".to_owned()
-                }
+                Ok(
+                    StoreAnswer::Need(_)
+                    | StoreAnswer::Certificate(_)
+                    | StoreAnswer::Users(_)
+                    | StoreAnswer::Confirmed(_)
+                    | StoreAnswer::Leases(_),
+                ) => "it sent an unexpected reply".to_owned(),
                 Err(error) => error.root_cause().to_string(),
             };
             reasons.push(format!("{address}: {reason}"));

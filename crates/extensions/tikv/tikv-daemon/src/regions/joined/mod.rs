@@ -273,8 +273,17 @@ impl JoinedPeer {
 
     /// The encoded answer to an encoded question about stores.
     pub fn answer(&self, question: &[u8]) -> Vec<u8> {
-        let answer = match StoreQuestion::decode(question).ok().filter(|it| it.about != 0) {
-            Some(question) => need::answer(Some(&self.store.driver.gate), self.nonce, &question),
+        let question = StoreQuestion::decode(question).unwrap_or_default();
+        let is_addressed =
+            question.nonce == self.nonce && question.directory == self.store.directory.0;
+        let answer = match question.awaited {
+            Some(awaited) if is_addressed => {
+                StoreAnswer::Confirmed(self.store.follower.confirm(awaited))
+            }
+            Some(_) => StoreAnswer::Refused("it is another store".to_owned()),
+            None if question.about != 0 => {
+                need::answer(Some(&self.store.driver.gate), self.nonce, &question)
+            }
             None => StoreAnswer::Later("it is a joined store, not a member".to_owned()),
         };
         StoreAnswerFrame { answer: Some(answer) }.encode_to_vec()
