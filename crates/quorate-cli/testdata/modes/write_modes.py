@@ -24,17 +24,21 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[4] / "bench"))
+from raw_grpc import Connection, field, fields
+
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("program", type=Path)
 parser.add_argument("directory", type=Path)
 parser.add_argument("modes", nargs="*", help="all by default")
 parser.add_argument("--first-port", type=int, default=23410)
-parser.add_argument("--no-transactions", action="store_true", help="write only raw keys to regions, which needs no tikv-client")
 OPTIONS = parser.parse_args()
 PROGRAM, TARGET = OPTIONS.program.resolve(), OPTIONS.directory.resolve()
 FIXTURES = Path(__file__).resolve().parent
 # Longer than the time between two checkpoints of the state, and than a step of the history.
 CHECKPOINT_SECONDS = 11
+# Longer than the regions of a restore may be older than its time.
+HOLD_SECONDS = 20
 PAGE = 4096
 # Runs a server whose syncs take 10 ms longer.
 SLOW_SYNCS = "strace -D -f -qq -o /dev/null --seccomp-bpf -e trace=fsync,fdatasync -e inject=fsync,fdatasync:delay_exit=10000"
@@ -110,8 +114,7 @@ def post(name: str, path: str, body: object) -> None:
 
 
 def transact(name: str, value: str) -> None:
-    if not OPTIONS.no_transactions:
-        subprocess.run([sys.executable, "-c", TRANSACTIONS, endpoint(name), value], check=True)
+    subprocess.run([sys.executable, "-c", TRANSACTIONS, endpoint(name), value], check=True)
 
 
 def put_keys(name: str, prefix: str = "/") -> None:
@@ -345,6 +348,60 @@ def nonce() -> None:
         run(f"{everywhere} --trusted-root-file=pki/root.pub --signing-key-file=pki/users/alice/signing.key {line}")
 
 
+def held() -> None:
+    """An archive whose regions a lock has held back. The raw key `late` and the time in `time.txt` are of that hold."""
+    start("m0", f"{founders('m0')} --tikv --archive-to=archive")
+    run("archive list archive", "regions")
+    # The first full copy of the regions would wait for the lock.
+    time.sleep(CHECKPOINT_SECONDS / 2)
+    # No client stops between a prewrite and its commit.
+    store = Connection(OPTIONS.first_port)
+    found = store.calls(b"/pdpb.PD/GetRegion", [field(2, b"locked")])[0]
+    region = fields(found[2][0])
+    context = field(1, field(1, region[1][0]) + field(2, region[4][0]) + field(3, found[3][0]))
+    start_ts = time.time_ns() // 10**6 << 18
+    prewrite = context + field(2, field(2, b"locked") + field(3, b"v")) + field(3, b"locked") + field(4, start_ts) + field(5, 60_000)
+    if refusal := store.calls(b"/tikvpb.Tikv/KvPrewrite", [prewrite])[0]:
+        sys.exit(f"held: {refusal}")
+    time.sleep(HOLD_SECONDS)
+    ctl("m0", "raw put late raw-1")
+    time.sleep(CHECKPOINT_SECONDS / 2)
+    Path("time.txt").write_text(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()))
+    time.sleep(CHECKPOINT_SECONDS / 2)
+    store.calls(b"/tikvpb.Tikv/KvBatchRollback", [context + field(2, start_ts) + field(3, b"locked")])
+    ctl("m0", "raw put later raw-1")
+    stop("m0")
+    if not any(int(path.name.rpartition("-")[2]) >> 8 > HOLD_SECONDS * 1000 for path in Path("archive").glob("*/regions/moments/*")):
+        sys.exit("held: no checkpoint has the time of the hold")
+
+
+def outdated() -> None:
+    """An old copy of m0 has marked that member's store, and has ended. All files are now the newest again, so only the mark is against the store."""
+    names = ("m0", "m1", "m2")
+    flags = f"{founders(*names)} --tikv"
+    store = Path("member/quorate/store")
+    for name in names:
+        start(name, flags)
+    ctl("m0", "raw put early raw-1")
+    stop("m0")
+    shutil.copytree("m0", "old", ignore=shutil.ignore_patterns(store.name))
+    start("m0", flags)
+    ctl("m0", "put /early 1")
+    ctl("m0", "raw put late raw-1")
+    stop("m0")
+    Path("m0").rename("newest")
+    Path("old").rename("m0")
+    ("newest" / store).rename("m0" / store)
+    # The file `servers` records no variables.
+    start("m0", flags, "env ETCD_REPLACE_DAMAGED=false")
+    servers["m0"][1].wait(60)
+    ("m0" / store).rename("newest" / store)
+    shutil.rmtree("m0")
+    Path("newest").rename("m0")
+    if not ("m0" / store / "old-copy").exists():
+        sys.exit("outdated: the store has no mark")
+
+
 def pack(mode: str) -> None:
     Path("servers").write_text("".join(f"{name} {flags}\n" for name, (flags, _) in servers.items()))
     for path in [path for path in Path().rglob("*") if not path.is_symlink()]:
@@ -371,7 +428,8 @@ def scratch() -> Iterator[None]:
 
 
 TARGET.mkdir(parents=True, exist_ok=True)
-for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings, tenants, restored, twin, padded, revoked, nonce):
+for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings, tenants, restored, twin, padded, revoked, nonce,
+              held, outdated):
     if write.__name__ in OPTIONS.modes or not OPTIONS.modes:
         with scratch():
             try:

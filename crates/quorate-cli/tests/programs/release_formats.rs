@@ -121,6 +121,26 @@ fn split_timeline_and_starts_of_a_release_still_count() {
     assert!((last_serial..last_serial + 1_000).contains(&serial()));
 }
 
+/// Without the checkpoints' time of the hold, the raw keys would count as too old for that time.
+#[test]
+fn raw_keys_are_restored_to_a_time_at_which_a_lock_held_the_archive() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "held");
+    let restore = format!("backup restore archive --to-time={}", fixture.read("time.txt"));
+    fixture.restore_with_regions("a", &restore);
+    fixture.ctl("a", "raw get late", "late\nraw-1\n");
+    assert_eq!(fixture.ctl("a", "raw get later", ""), "");
+}
+
+/// The store's number is the newest, so without the mark it would run.
+#[test]
+fn store_that_a_release_has_marked_as_an_old_copy_is_set_aside() {
+    let fixture = ModeFixture::serve(RELEASE_0_6_0, "outdated");
+    let retired = fixture.path("m0/member/quorate/store.retired-2");
+    wait_until("the store is set aside", || retired.exists());
+    fixture.ctl("m0", "raw get late", "late\nraw-1\n");
+    assert!(!fixture.read("m0.log").contains("was replaced"));
+}
+
 #[test]
 fn revocations_in_a_root_file_of_a_release_void_a_receipt() {
     let fixture = ModeFixture::unpack(RELEASE_0_6_0, "revoked");

@@ -141,14 +141,16 @@ fn earlier_directory_is_not_switched_to_tikv_auth() {
 }
 
 #[test]
-fn directory_of_release_0_5_0_keeps_its_record() {
-    let prod = Directory::of_release("0.5.0");
-    let files = || [WRITTEN, ".changes", ".past", "backup.pub"].map(|it| prod.read(it));
-    let record = || Declaration::parse(&prod.read(DECLARATION)).unwrap().record;
-    let files_before = files();
-    let before = record();
-    assert!(before.retired_users.contains("guest") && before.tenants.contains_key("app"));
-    assert_eq!(before.deployment.as_ref().map(|it| it.backup_key), Some(2));
-    assert_has(&prod.script(&Act::Update, with_limits("a b c")).unwrap(), "ctl apply");
-    assert_eq!((files(), record()), (files_before, before));
+fn directories_of_releases_with_tenants_keep_their_record() {
+    for version in ["0.5.0", "0.6.0"] {
+        let prod = Directory::of_release(version);
+        let files = || [WRITTEN, ".changes", ".past", "backup.pub"].map(|it| prod.read(it));
+        let record = || Declaration::parse(&prod.read(DECLARATION)).unwrap().record;
+        let files_before = files();
+        let before = record();
+        assert!(before.retired_users.contains("guest") && before.tenants.contains_key("app"));
+        assert_eq!(before.deployment.as_ref().map(|it| it.backup_key), Some(2));
+        assert_has(&prod.script(&Act::Update, with_limits("a b c")).unwrap(), "ctl apply");
+        assert_eq!((files(), record()), (files_before, before));
+    }
 }
