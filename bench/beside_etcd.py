@@ -1,13 +1,16 @@
 """Measures a build of Quorate beside etcd, in alternating rounds, and writes the figures into the manual.
 
-    python3 bench/beside_etcd.py target/reproducible/release/quorate /path/to/etcd ~/.cargo/bin/quorate
+    python3 bench/beside_etcd.py target/reproducible/release/quorate /path/to/etcd --resume /tmp/beside-etcd
 
 Every load starts a fresh cluster and ages its store. It wants a quiet machine, Go and strace. It counts system calls if it has `perf` and root.
 It also measures what most clusters have: a cloud volume's slow syncs, members in different zones, and a small, lightly loaded store.
 It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
 `docs/performance.md` and the README's lines on rate, failover and memory.
+
+With --resume, each finished part is kept, and a repeat with the same programs and options measures only the others.
 """
 import argparse
+import hashlib
 import json
 import os
 import re
@@ -17,7 +20,9 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +47,8 @@ COUNTS = (
     ("allocations", "Allocations"),
     ("copied_bytes", "Bytes copied"),
 )
+# The beginning of the threads' names, and the title of their column.
+THREADS = (("client", "Connections"), ("raft", "`raft`"), ("peer-", "Peers' threads"), ("apply", "`apply`"), ("(ended)", "Threads that have ended"))
 TABLES = re.compile(r"(?<=<!-- written by bench/beside_etcd.py -->\n).*?(?=<!-- end -->)", re.DOTALL)
 RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*", re.MULTILINE)
 FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
@@ -66,7 +73,7 @@ class Conditions:
 
 
 # The README quotes the first of these.
-CLOUD = (Conditions(sync_us=2000), Conditions(round_trip_us=1000), Conditions(sync_us=2000, round_trip_us=1000))
+CLOUD = (Conditions(sync_us=2000), Conditions(sync_us=2000, round_trip_us=1000))
 
 
 @dataclass(frozen=True)
@@ -178,12 +185,18 @@ def cell(result: Result, key: str) -> str:
     return "/".join(draw.digits(cluster["figures"][key]["median"]) if key in cluster["figures"] else "?" for cluster in clusters)
 
 
+def thread_cpu_us(result: Result, name: str) -> float:
+    """Of Quorate's threads whose names begin so."""
+    figures = result["clusters"][1]["figures"]
+    return float(sum(figure["median"] for key, figure in figures.items() if key.startswith(f"thread_cpu_us:{name}")))
+
+
 def machine() -> str:
     model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
 
 
-def tables(loads: list[Result], installed: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
+def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
     rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_seconds} s"
     lines = [
         f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}, each on an aged store.",
@@ -194,12 +207,12 @@ def tables(loads: list[Result], installed: list[Result], counts: list[Result], e
     lines += [row([f"`{load['load']}`", f"{ratio(load):.2f}", *(cell(load, key) for key, _ in COLUMNS)]) for load in loads]
     lines += [
         "",
-        "The build of `cargo install`, which lacks profile-guided optimisation, in further rounds beside etcd:",
+        "Quorate's CPU µs for each operation of those runs, by [kind of thread](#where-the-time-goes):",
         "",
-        row(["Load", "Ratio of rates", *(title for _, title in COLUMNS[:4])]),
-        "|---" * 6 + "|",
+        row(["Load", *(title for _, title in THREADS)]),
+        "|---" * (len(THREADS) + 1) + "|",
     ]
-    lines += [row([f"`{load['load']}`", f"{ratio(load):.2f}", *(cell(load, key) for key, _ in COLUMNS[:4])]) for load in installed]
+    lines += [row([f"`{load['load']}`", *(f"{thread_cpu_us(load, name):.1f}" for name, _ in THREADS)]) for load in (*loads[:2], loads[-1])]
     lines += [
         "",
         "[Counts](book/bench.md#counts) for each operation, over all members, in a further run of 1 s; `?` is unknown.",
@@ -269,19 +282,27 @@ def build_tool(name: str) -> Path:
     return tool
 
 
+def parts_directory(parent: Path, servers: dict[str, Path], size: Size) -> Path:
+    """Its name depends on the programs and the size, so that the figures of two builds never mix."""
+    digest = hashlib.sha256(b"".join([repr(size).encode(), *(server.read_bytes() for server in servers.values())]))
+    directory = parent / digest.hexdigest()[:16]
+    directory.mkdir(parents=True, exist_ok=True)
+    return directory
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quorate", type=Path, help="the build of packaging/release.py --pgo")
     parser.add_argument("etcd", type=Path, help="etcd 3.7.2")
-    parser.add_argument("installed", type=Path, help="the build of `cargo install`")
     parser.add_argument("--megabytes", type=int, default=Size.kubernetes_megabytes, help="of Kubernetes' objects")
     parser.add_argument("--rounds", type=int, default=Size.rounds, help=f"of each load; at least {ROUNDS_MIN}")
+    parser.add_argument("--resume", type=Path, metavar="DIR", help="keep each finished part there, and skip the parts that it has")
     parser.add_argument("--smoke", action="store_true", help="run each step briefly, and write no file")
     options = parser.parse_args()
     if options.rounds < ROUNDS_MIN:
         parser.error(f"a median needs at least {ROUNDS_MIN} rounds, and --rounds is {options.rounds}")
     servers = dict(zip(NAMES, (options.etcd.resolve(), options.quorate.resolve()), strict=True))
-    for server in (*servers.values(), options.installed):
+    for server in servers.values():
         if not server.is_file():
             parser.error(f"there is no program {server}")
     if not shutil.which("strace"):
@@ -294,32 +315,33 @@ def main() -> None:
     # A page that has lost its marks fails now, and not after the measurements.
     rewritten_pages({})
 
-    def announce(step: str) -> None:
-        print(f"{time.monotonic() - begun:3.0f} s: {step}", file=sys.stderr)
+    kept = parts_directory(options.resume, servers, size) if options.resume else None
 
-    announce("loads")
-    results = bench(servers, size.loads, size.rounds, size.seconds)
-    announce("the build of cargo install")
-    installed = bench(servers | {"Quorate": options.installed.resolve()}, size.loads[:2], size.rounds, size.seconds)
-    installed = [result for result in installed if "load" in result]
-    announce("loads on old versions and deleted keys")
-    results += bench(servers, size.aged_loads, size.rounds, size.seconds, "--fill-once")
-    announce("Kubernetes' load")
-    results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.rounds, size.kubernetes_seconds)
-    announce("slow syncs and slow links")
-    cloud = [result for conditions in CLOUD for result in bench_under(conditions, servers, slow_link, size)]
-    announce("a small cluster")
+    def part(name: str, measure: Callable[[], list[Result]]) -> list[Result]:
+        path = kept / f"{name.replace(' ', '-')}.json" if kept else None
+        if path and path.exists():
+            print(f"kept: {path}", file=sys.stderr)
+            return list(json.loads(path.read_text()))
+        print(f"{time.monotonic() - begun:4.0f} s: {name}", file=sys.stderr)
+        measured = measure()
+        if path:
+            path.write_text(json.dumps(measured))
+        return measured
+
+    results = part("loads", lambda: bench(servers, size.loads, size.rounds, size.seconds))
+    results += part("old versions and deleted keys", lambda: bench(servers, size.aged_loads, size.rounds, size.seconds, "--fill-once"))
+    results += part("kubernetes", lambda: bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.rounds, size.kubernetes_seconds))
+    cloud = [result for conditions in CLOUD for result in part(str(conditions), partial(bench_under, conditions, servers, slow_link, size))]
     light_load = f"kubernetes,size={size.small_megabytes},rate={size.small_rate}"
-    small = next(result for result in bench(servers, (light_load,), size.rounds, size.small_seconds) if "load" in result)
-    announce("counts")
-    counts = [result | {"counted": True} for result in bench(servers, size.counted_loads, 1, 1, "--count") if "load" in result]
-    announce("failovers")
-    ends = [failovers(killer, servers, size.kills, False), failovers(killer, servers, size.silences, True)]
-    announce("done")
+    small = part("a small cluster", lambda: bench(servers, (light_load,), size.rounds, size.small_seconds))[-1]
+    ends = part("failovers", lambda: [failovers(killer, servers, size.kills, False), failovers(killer, servers, size.silences, True)])
+    counted = part("counts", lambda: bench(servers, size.counted_loads, 1, 1, "--count"))
+    counts = [result | {"counted": True} for result in counted if "load" in result]
+    print(f"{time.monotonic() - begun:4.0f} s: done", file=sys.stderr)
 
     loads = [result for result in results if "load" in result]
     lines = [json.dumps(result, separators=(",", ":")) for result in [*results, *cloud, small, *counts, *ends]]
-    texts = {TABLES: tables(loads, installed, counts, ends, size, version) + everyday_tables(cloud, small, size)}
+    texts = {TABLES: tables(loads, counts, ends, size, version) + everyday_tables(cloud, small, size)}
     texts |= readme_lines(loads, ends, cloud, small, size)
     print(*texts.values(), sep="\n")
     files = rewritten_pages(texts) | {"docs/beside-etcd.jsonl": "\n".join(lines) + "\n"}
