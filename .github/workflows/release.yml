@@ -26,7 +26,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The binary needs a glibc as new as this one's.
     container: rust:1.100-bookworm
-    # The two builds of --pgo take about an hour of CPU time (docs/performance.md).
+    # The two builds of --pgo take about an hour of CPU time (CONTRIBUTING.md, "Build times").
     timeout-minutes: 150
     steps:
       - uses: actions/checkout@v6

@@ -1,4 +1,4 @@
-// Measure takes those figures of docs/performance.md that need running servers. It judges nothing, and wants a quiet machine.
+// Measure takes figures that need running servers, as bench/README.md and bench/kubernetes_scale.py use it. It judges nothing, and wants a quiet machine.
 //
 //	go run ./measure -binary SERVER [flags] compression|catch-up|beside|generators|resume|fill|join
 package main
