@@ -142,6 +142,7 @@ impl Host {
 
     /// A connection to a member was lost.
     pub fn peer_disconnected(&self, peer: NodeId) {
+        self.await_if_incomplete(peer);
         self.raft.put(RaftInput::Event(NodeEvent::PeerDown { node: peer }));
         self.idleness.note_work();
     }
@@ -222,6 +223,8 @@ impl Host {
         &self,
         agreed: impl IntoIterator<Item = (NodeId, DirectoryId)>,
     ) -> Result<(), AlreadyBootstrapped> {
+        let agreed: Vec<_> = agreed.into_iter().collect();
+        self.note_committed_founders(&agreed);
         if self.admission.learn(agreed) {
             let me = self.identity.me;
             return Err(AlreadyBootstrapped::new(

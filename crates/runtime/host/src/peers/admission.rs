@@ -180,11 +180,6 @@ impl PeerAdmission {
         self.roster.lock().knows(member, directory)
     }
 
-    /// The directory that the group has committed for `member`.
-    pub(crate) fn agreed(&self, member: NodeId) -> Option<DirectoryId> {
-        self.roster.lock().agreed(member)
-    }
-
     pub(crate) fn knows_any(&self, member: NodeId) -> bool {
         self.roster.lock().knows_any(member)
     }

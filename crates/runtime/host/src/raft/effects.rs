@@ -139,6 +139,7 @@ impl RaftLoop {
             }
         }
         if !effects.io.is_empty() {
+            self.host.note_log_writes(&effects.io);
             self.log.stage(&mut effects.io);
         }
         self.log.note_contention(|| self.node.has_proposals_to_append(SYSTEM_GROUP));

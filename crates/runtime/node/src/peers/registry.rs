@@ -121,11 +121,6 @@ impl PeerRegistry {
         member == self.me.0 || self.has_met(member) || self.agreed.contains_key(&member)
     }
 
-    /// The directory that the group has committed for `member`.
-    pub fn agreed(&self, member: NodeId) -> Option<DirectoryId> {
-        self.agreed.get(&member).copied()
-    }
-
     /// Whether this member has ever completed a handshake with `member`.
     pub fn has_met(&self, member: NodeId) -> bool {
         self.met.contains_key(&member)

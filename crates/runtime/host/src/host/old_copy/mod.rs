@@ -13,11 +13,10 @@
 //! A member whose peers may lie shows each generation with a MAC, under a secret that a copy has
 //! too. It ends only for a generation that comes back with its MAC.
 //!
-//! A member that was wiped or restored again has forgotten too, and may form a second cluster with
-//! the same ids, together with members that never met it. The two majorities share a member, and
-//! their logs commit different directories for it. So statements also show the committed
-//! directories, and a peer that contradicts them gets no message through.
+//! A member that was wiped or restored again has forgotten too, and may begin a second cluster with
+//! the same ids. `founders` keeps the two apart.
 
+mod founders;
 mod gate;
 mod record;
 mod statement;
@@ -25,7 +24,7 @@ mod statement;
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     sync::{
         Arc, OnceLock,
@@ -39,10 +38,11 @@ use std::{
 use anyhow::Context;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_node::{DirectoryId, PeerMessage};
+use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, Mono, NodeId};
 
 use self::{
+    founders::Founders,
     gate::{Gate, Held},
     record::Record,
     statement::{Evidence, Statement},
@@ -109,6 +109,7 @@ pub(crate) struct GuardState {
     is_gated: AtomicBool,
     gate: Mutex<Gate>,
     record: Mutex<Record>,
+    founders: Founders,
     writer: Mutex<Writer>,
     /// The finding that this is an old copy, and its time.
     found: OnceLock<(OldCopy, Mono)>,
@@ -120,26 +121,6 @@ impl GuardState {
         let outcome = change(&mut gate);
         self.is_gated.store(gate.is_active(), SeqCst);
         outcome
-    }
-}
-
-impl Host {
-    /// The directories of the initial members, as far as the log has committed them.
-    fn founders(&self) -> Vec<(NodeId, DirectoryId)> {
-        let agreed = |member: &NodeId| Some((*member, self.admission.agreed(*member)?));
-        self.identity.members.keys().filter_map(agreed).collect()
-    }
-
-    /// Holds the messages of `peer` until its statement, if it is an initial member that this one
-    /// has run without. It may have run in another cluster meanwhile.
-    pub(super) fn await_if_late(&self, peer: NodeId) {
-        if self.old_copy.settings.get().is_some()
-            && self.identity.members.contains_key(&peer)
-            && self.admitted_peers().iter().all(|(met, _)| *met != peer)
-            && !self.founders().is_empty()
-        {
-            self.old_copy.change_gate(|gate| _ = gate.awaited.entry(peer).or_default());
-        }
     }
 }
 
@@ -288,38 +269,6 @@ impl OldCopyGuard {
     fn send_statement(&self, to: NodeId, wants_reply: bool) {
         let statement = self.state().record.lock().statement(to, wants_reply);
         self.0.send(to, Statement { founders: self.0.founders(), ..statement }.encode());
-    }
-
-    /// Drops all further messages of `peer` if its log has committed another directory for one of
-    /// the initial members. One log commits only one, so this never cuts a member off its cluster.
-    fn compare_founders(
-        &self,
-        program: &dyn GuardedProgram,
-        peer: NodeId,
-        theirs: &[(NodeId, DirectoryId)],
-    ) {
-        let differs = |(member, own): &(NodeId, DirectoryId)| {
-            theirs.iter().any(|(other, directory)| other == member && directory != own)
-        };
-        let Some((member, _)) = self.0.founders().into_iter().find(differs) else { return };
-        let earlier = self.change_gate(|gate| {
-            gate.awaited.remove(&peer);
-            gate.foreign.insert(peer, member)
-        });
-        if earlier.is_none() {
-            tracing::error!(
-                peer = program.peer_name(peer),
-                member = program.peer_name(member),
-                "the peer has another log, and is ignored: a member was restored or wiped, and \
-                 began a second cluster. See `quorate ctl doctor`"
-            );
-        }
-    }
-
-    /// The peers whose logs are those of another cluster with the same ids, each with the member
-    /// that ran in both, from different directories.
-    pub fn foreign_peers(&self) -> BTreeMap<NodeId, NodeId> {
-        self.state().gate.lock().foreign.clone()
     }
 
     fn take_statement(&self, program: &dyn GuardedProgram, sender: NodeId, statement: Statement) {
@@ -494,11 +443,7 @@ impl OldCopyGuard {
             }
             self.greet(peer);
         }
-        // After a start, the log may be applied later than the first statements are sent.
-        let founders = self.0.founders().len();
-        if std::mem::replace(&mut self.state().record.lock().founders, founders) != founders {
-            self.0.admitted_peers().into_iter().for_each(|(peer, _)| self.greet(peer));
-        }
+        self.show_changed_founders();
         if self.prepare_step(now) {
             self.request_write();
         }

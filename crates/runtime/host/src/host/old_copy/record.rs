@@ -27,8 +27,6 @@ pub(super) struct Record {
     new_starts: BTreeMap<NodeId, Generation>,
     /// The peers whose last start was on an old copy.
     pub(super) old_peers: BTreeSet<NodeId>,
-    /// The number of committed directories of initial members at the last tick.
-    pub(super) founders: usize,
 }
 
 /// The content of one write.

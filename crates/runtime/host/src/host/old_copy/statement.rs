@@ -22,7 +22,7 @@ pub(super) struct Statement {
     pub(super) starts: Vec<Generation>,
     /// The newest generation that the sender knows of the receiver.
     pub(super) known: Option<Generation>,
-    /// The directories of the sender's initial members, as far as its log has committed them.
+    /// The directories of the sender's initial members, as far as its log records them.
     pub(super) founders: Vec<(NodeId, DirectoryId)>,
 }
 
