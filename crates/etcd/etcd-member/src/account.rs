@@ -87,6 +87,9 @@ pub trait Account: Any + Debug + Send + Sync {
     /// Refuses by name a client's command that would rewrite too much of the state as it is now.
     fn check_rewrite(&self, command: &Command) -> Result<(), ServerError>;
 
+    /// Whether the newest state would apply a record of further members' directories.
+    fn takes_directories(&self) -> bool;
+
     /// Whether the backup that the cluster was restored from had certified commits.
     fn inherits_certified_commits(&self) -> bool;
 

@@ -14,12 +14,10 @@ use std::{
 
 use quorate_duties::{ClusterSetting, DiskLevel, Feature, SettingOrigin};
 use quorate_etcd_api::open_views::STREAMS_SPARED;
-use quorate_etcd_kv::{
-    Command, MemberDirectories, MemberDirectory, StorageSettings, lessor::LEASE_STEP_NS,
-};
+use quorate_etcd_kv::{Command, StorageSettings, lessor::LEASE_STEP_NS};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
-use quorate_host::{IDLE_PAUSE, Waiter, nanoseconds};
+use quorate_host::{IDLE_PAUSE, nanoseconds};
 use quorate_node::Scope;
 use quorate_raft::Mono;
 
@@ -30,7 +28,7 @@ use crate::maintenance::{
 use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::repair::DamageWatch;
 use crate::shared::{MachineInput, Shared, standby_seen};
-use crate::{leases, members, new_cluster, readiness, room, unfinished_restore};
+use crate::{directories, leases, members, new_cluster, readiness, room, unfinished_restore};
 
 /// The disk space held for old views, in quotas, above which clients lose them. One whole state
 /// with the engine's overhead fits, unless keys and values are very small.
@@ -173,7 +171,7 @@ impl LeaderTasks {
         space_alarm::tick(&self.shared);
         self.space_monitor.tick(&self.shared);
         self.corruption_monitor.tick(&self.shared);
-        self.tell_directories();
+        directories::tick(&self.shared);
         self.members_monitor.tick(&self.shared);
         health_check::tick(&self.shared);
         standby_seen::tick(&self.shared);
@@ -293,25 +291,5 @@ impl LeaderTasks {
                 "canceled client streams that pinned old states"
             );
         }
-    }
-
-    /// Proposes the directories that only this member knows. A member that was down then learns
-    /// them from the log before it can meet a peer with a replaced directory.
-    fn tell_directories(&self) {
-        let shared = &self.shared;
-        // An accountable member signs its own directory instead.
-        let is_untold = shared.config.is_accountable || shared.makes(Bug::DirectoriesUntold);
-        if shared.replica.status.leader().is_none() || is_untold {
-            return;
-        }
-        let Some(known) = shared.host.directories_to_propose() else { return };
-        let members = known.into_iter().map(|(member, directory)| MemberDirectory {
-            member: member.0,
-            directory: directory.0,
-        });
-        let known = MemberDirectories { members: members.collect() };
-        let host = Arc::clone(&shared.host);
-        let then = Waiter::Call(Box::new(move |_| host.directories_proposed()));
-        shared.propose(&Command::MemberDirectories(known), Scope::Anywhere, Some(then));
     }
 }

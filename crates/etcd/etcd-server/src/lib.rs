@@ -34,6 +34,7 @@
 //! | `room` | full disks: which member pauses, and when the cluster refuses growth |
 //! | `initial_auth` | turns authentication on before the first client is served |
 //! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
+//! | `directories` | records the members' data directories in the log |
 //! | `extensions` | stops a member whose data needs an extension that it lacks |
 //! | `shared` | the state that the sides share |
 //! | `messages`, `metrics` | plain values |
@@ -44,6 +45,7 @@
 
 mod apply;
 mod diagnostics;
+mod directories;
 mod extensions;
 mod forced_revision;
 mod handle;

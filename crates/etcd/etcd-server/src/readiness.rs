@@ -6,8 +6,9 @@
 //!
 //! 1. a linearizable read of its own has completed, so it has applied all that was committed when
 //!    it started (under certified commits, that must have its certificate too),
-//! 2. authentication is on, if [`initial_auth`] is to turn it on, and
-//! 3. the member list shows its name and client URLs, from which clients take their endpoints.
+//! 2. the log has the [`directories`] of the initial members that it has met,
+//! 3. authentication is on, if [`initial_auth`] is to turn it on, and
+//! 4. the member list shows its name and client URLs, from which clients take their endpoints.
 //!
 //! Until then a request waits for [`cluster_ready_wait`](crate::ServerConfig::cluster_ready_wait),
 //! which covers an election, and is then refused. A member that has had a leader for that long is
@@ -35,7 +36,7 @@ use quorate_host::{
 use quorate_node::Scope;
 
 use crate::shared::Shared;
-use crate::{initial_auth, members, new_cluster};
+use crate::{directories, initial_auth, members, new_cluster};
 
 /// Why a member that has paused for its full disk is not ready.
 pub(crate) const PAUSED: &str = "its disk is full, so it takes no entries; use another member";
@@ -166,9 +167,22 @@ fn advance(shared: &Arc<Shared>) {
 }
 
 /// Serves clients as soon as the member list shows this member's attributes.
-/// A new cluster's level rises first, so that its first client finds that level.
+/// The initial members' directories come first, since they tell this log from another cluster's.
 fn publish(shared: &Arc<Shared>) {
     new_cluster::caught_up(shared);
+    let Some(command) = directories::due_for_founders(shared) else { return raise_level(shared) };
+    let server = Arc::clone(shared);
+    let then = move |applied: Result<_, _>| {
+        if applied.is_ok() {
+            return raise_level(&server);
+        }
+        server.readiness.is_busy.store(false, SeqCst);
+    };
+    shared.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(then))));
+}
+
+/// Raises a new cluster's level, so that its first client finds that level, and then goes on.
+fn raise_level(shared: &Arc<Shared>) {
     let server = Arc::clone(shared);
     let then = move |may_read| {
         if may_read {

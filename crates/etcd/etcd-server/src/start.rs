@@ -24,7 +24,8 @@ use quorate_node::{CommandPort, GroupConfig, NodeConfig, StateLogMismatch};
 use quorate_raft::{Config, NodeId, RecoverError, SnapshotMeta};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
-use crate::apply::{ApplyLoop, KvMachine, directory};
+use crate::apply::{ApplyLoop, KvMachine};
+use crate::directories;
 use crate::extensions::{self, MissingExtension};
 use crate::handle::Handle;
 use crate::leader_tasks::LeaderTasks;
@@ -178,6 +179,8 @@ pub fn start_with<T, E: From<ServerStartError>>(
     } else {
         check_store(&mut opening, &config, limits, installed.as_ref(), store)?
     };
+    directories::read_log(&mut opening, quorate_raft::Index(store.applied().index))
+        .map_err(ServerStartError::Host)?;
     let host = Arc::clone(opening.host());
     let node = node_config(&config, host.identity.me, opening.draw());
     let seed = opening.draw();
@@ -212,6 +215,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     if let Some(chain) = &mut chain {
         shared.publish_chain(&mut **chain);
     }
+    directories::follow_mode(&shared);
     // A cluster that is accountable already has no other mode to go back to.
     if !has_chain && !is_incomplete {
         check_features(&shared)?;
@@ -278,9 +282,7 @@ fn check_store(
         return Err(ServerStartError::HasSites);
     }
     let agreed = store.reader().member_directories().map_err(ServerStartError::ReadMembers)?;
-    opening
-        .host()
-        .learn_directories(agreed.iter().filter(|_| !config.is_accountable).map(directory))
+    directories::learn(opening.host(), config, &agreed)
         .map_err(ServerStartError::AlreadyBootstrapped)?;
     Ok((store, has_chain))
 }

@@ -10,6 +10,7 @@
 )]
 
 mod internals;
+mod twins;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

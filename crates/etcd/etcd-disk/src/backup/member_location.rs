@@ -20,7 +20,7 @@ pub struct MemberLocation {
 }
 
 impl MemberLocation {
-    /// The locations that a state records: none in the signed modes, or if they cannot be read.
+    /// The locations that a state records: none if it has no directories, or cannot be read.
     pub fn all(reader: &Reader) -> Vec<Self> {
         let infos = reader.member_infos().unwrap_or_default();
         let directories = reader.member_directories().unwrap_or_default();

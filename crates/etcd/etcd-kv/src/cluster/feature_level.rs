@@ -49,7 +49,8 @@ pub const FEATURE_LEVEL_STANDING_GRANTS: u8 = 8;
 pub const FEATURE_LEVEL_RESTORE_GATE: u8 = 8;
 
 /// From this level on, the leader puts its time into each command's entry, and the stores' settings
-/// have a [copy in the key space](crate::STORES_SETTING).
+/// have a [copy in the key space](crate::STORES_SETTING). Every accountable cluster records the
+/// directories of its initial members.
 pub const FEATURE_LEVEL_RECORDS: u8 = 8;
 
 /// The level of a state.

@@ -13,6 +13,11 @@ use crate::{
     schema::{self, MEMBER},
 };
 
+/// The version of the command that records directories.
+const RECORD_VERSION: u8 = 2;
+/// The largest record that is read before it is applied, in bytes: about 700 members.
+const DIRECTORY_RECORD_BYTES_MAX: usize = 16 << 10;
+
 /// The data directory of one member.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct MemberDirectory {
@@ -30,6 +35,20 @@ pub struct MemberDirectories {
     /// The directories known to the proposer.
     #[prost(message, repeated, tag = "1")]
     pub members: Vec<MemberDirectory>,
+}
+
+impl MemberDirectories {
+    /// The record in an encoded command, if it has the form and the size that members propose. A
+    /// client's write is not decoded.
+    pub fn of_command(bytes: &[u8]) -> Option<Self> {
+        if bytes.first() != Some(&RECORD_VERSION) || bytes.len() > DIRECTORY_RECORD_BYTES_MAX {
+            return None;
+        }
+        let Ok(crate::Command::MemberDirectories(record)) = crate::Command::decode(bytes) else {
+            return None;
+        };
+        Some(record)
+    }
 }
 
 /// Records the directories of members that had none. Returns whether there were any.

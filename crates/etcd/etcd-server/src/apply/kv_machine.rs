@@ -33,8 +33,8 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_member::account::HashChain;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
-use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
-use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
+use quorate_node::{Entry, Envelope, RoleChange};
+use quorate_raft::{EntryId, EntryKind, Index, Mono, Role, Term};
 use quorate_storage::StateDir;
 
 use self::damage::Hindrance;
@@ -528,11 +528,6 @@ impl KvMachine {
         self.publications.push(Publication::State(Arc::new(self.store.reader()), size));
         Ok(())
     }
-}
-
-/// Converts a committed directory record to the host's form.
-pub(crate) fn directory(known: &quorate_etcd_kv::MemberDirectory) -> (NodeId, DirectoryId) {
-    (NodeId(known.member), DirectoryId(known.directory))
 }
 
 /// Opens the envelope of an entry. Returns `None` for Raft's own entries, which have no command and

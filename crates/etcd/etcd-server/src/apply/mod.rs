@@ -9,7 +9,6 @@ mod log_size;
 mod publication;
 
 pub use kv_machine::KvMachine;
-pub(crate) use kv_machine::directory;
 
 /// The apply side: etcd's key space.
 pub type ApplyLoop = quorate_host::ApplyLoop<KvMachine>;

@@ -10,7 +10,7 @@ use super::Handle;
 use crate::members::{found_at, health_check, replacement, roster};
 use crate::peer_calls::dispatch;
 use crate::shared::connections;
-use crate::{members, room};
+use crate::{directories, members, room};
 
 impl Handle {
     /// Takes a peer's message. Blocks only while a snapshot chunk is written.
@@ -72,8 +72,12 @@ impl Handle {
         {
             return refusal;
         }
+        let is_first_contact = !self.0.host.knows_any_directory(peer);
         let admission = self.0.host.admits(peer, peer_info);
         if admission == Admission::Admitted {
+            if is_first_contact {
+                directories::met_first(&self.0, peer);
+            }
             crate::new_cluster::met(&self.0, peer, peer_info);
         }
         admission

@@ -30,6 +30,7 @@ mod room;
 mod start;
 mod state_file;
 mod trough;
+mod twins;
 mod unfinished_restore;
 mod upgrade;
 mod upkeep;

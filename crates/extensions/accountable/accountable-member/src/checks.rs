@@ -9,7 +9,7 @@ use quorate_raft::NodeId;
 
 use crate::account::AccountLink;
 use crate::screen::{
-    commands::{Guarded, REWRITTEN_BYTES_MAX, SCREENED_OPERATIONS_MAX},
+    commands::{Guarded, REWRITTEN_BYTES_MAX, SCREENED_OPERATIONS_MAX, takes_directories},
     hearsay, sizes,
 };
 
@@ -66,6 +66,11 @@ impl Account for AccountLink {
             )));
         }
         Ok(())
+    }
+
+    fn takes_directories(&self) -> bool {
+        let is_fixed = self.registry.lock().is_some();
+        takes_directories(&self.member.state.reader(), is_fixed).unwrap_or(false)
     }
 
     fn inherits_certified_commits(&self) -> bool {

@@ -9,8 +9,9 @@ use quorate_etcd_kv::{
 use quorate_host::Run;
 use quorate_node::{Entry, Envelope};
 
-use super::{KvMachine, directory};
+use super::KvMachine;
 use crate::apply::publication::Publication;
+use crate::directories;
 use crate::extensions::{HAS_SITES, check_state};
 
 impl KvMachine {
@@ -85,17 +86,12 @@ impl KvMachine {
         if let Ok(infos) = reader.member_infos() {
             *self.shared.damage.member_infos.lock() = infos;
         }
-        // A liar could record a false directory of an honest member, which would then stop. The
-        // members sign their own directories instead.
-        if self.shared.config.is_accountable {
-            return Ok(());
-        }
         let agreed = match reader.member_directories() {
             // They are read again after the repair.
             Err(ReadError::Store(error)) if self.survives(&error) => return Ok(()),
             agreed => agreed.context("read the members")?,
         };
-        if let Err(known) = self.shared.host.learn_directories(agreed.iter().map(directory)) {
+        if let Err(known) = directories::learn(&self.shared.host, &self.shared.config, &agreed) {
             self.shared.host.end(known.into());
         }
         Ok(())

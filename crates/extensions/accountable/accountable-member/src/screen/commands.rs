@@ -9,8 +9,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_accountable::RegistryChange;
 use quorate_etcd_kv::{
-    COMMAND_VERSION, Command, FEATURE_LEVEL_RECOVERY, MemberInfo, ReadError, Reader,
-    check::TXN_DEPTH_MAX,
+    COMMAND_VERSION, Command, FEATURE_LEVEL_RECORDS, FEATURE_LEVEL_RECOVERY, MemberDirectories,
+    MemberDirectory, MemberInfo, ReadError, Reader, check::TXN_DEPTH_MAX,
 };
 use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, PutRequest, RangeRequest, RequestOp, TxnRequest, alarm_request::AlarmAction,
@@ -90,13 +90,32 @@ pub(crate) fn is_exempt_from_quota(command: &Command) -> bool {
             | Command::LeaseRevoke(_)
             | Command::Alarm(_)
             | Command::MemberInfo(_)
+            | Command::MemberDirectories(_)
             | Command::Accountable(_)
     ) || matches!(command, Command::Setting(change) if change.fits())
 }
 
+/// Whether `state` records further directories.
+///
+/// Release 0.5.0 refuses every record, and a member that has skipped one would take a later one
+/// that a liar has made different. So a cluster that has served without records waits for the
+/// feature level. A new one can't: its level stays down while an initial member is absent.
+pub(crate) fn takes_directories(state: &Reader, is_fixed: bool) -> Result<bool, ReadError> {
+    let rows = state.member_directories()?.len();
+    Ok(rows < MEMBER_ROWS_MAX
+        && (state.feature_level()? >= FEATURE_LEVEL_RECORDS
+            || (rows > 0 && !is_fixed)
+            || state.member_infos()?.iter().all(|info| info.attributes.is_none())))
+}
+
 /// A committed command that must be judged on the state right before it.
 #[derive(Debug)]
-pub(crate) struct Guarded(Command);
+pub(crate) struct Guarded {
+    command: Command,
+    /// It is a record of directories that the members have read when they appended it. Applying
+    /// another would let a state contradict the very log that it comes from.
+    is_read_record: bool,
+}
 
 impl Guarded {
     /// `None` for the commands that are applied as they are, which are nearly all.
@@ -109,18 +128,19 @@ impl Guarded {
                 | Command::Alarm(_)
                 | Command::Stores(_)
         );
+        let is_read_record = MemberDirectories::of_command(bytes).is_some();
         (is_guarded || certifies(&command) || !rewrites(&command).is_empty())
-            .then_some(Self(command))
+            .then_some(Self { command, is_read_record })
     }
 
     /// Whether it may be applied to `state`. Members that ran plain Raft may have applied a large
     /// rewrite, so that is refused only once the state `is_fixed` in accountable mode.
     pub(crate) fn is_allowed(&self, state: &Reader, is_fixed: bool) -> Result<bool, ReadError> {
-        if let Command::MemberInfo(said) = &self.0 {
+        if let Command::MemberInfo(said) = &self.command {
             let known = state.member_infos()?;
             return Ok(known.len() < MEMBER_ROWS_MAX || known.iter().any(|it| it.id == said.id));
         }
-        if let Command::Alarm(request) = &self.0 {
+        if let Command::Alarm(request) = &self.command {
             let raised = state.alarms()?;
             let member_id = request.member_id;
             let alarm = request.alarm;
@@ -128,15 +148,24 @@ impl Guarded {
                 || raised.len() < ALARM_ROWS_MAX
                 || raised.contains(&AlarmMember { member_id, alarm }));
         }
-        if matches!(self.0, Command::MemberDirectories(_) | Command::Stores(_)) {
+        if let Command::MemberDirectories(said) = &self.command {
+            let known = state.member_directories()?;
+            let is_known = |said: &MemberDirectory| {
+                known.binary_search_by_key(&said.member, |it| it.member).is_ok()
+            };
+            return Ok(self.is_read_record
+                && (said.members.iter().all(is_known) || takes_directories(state, is_fixed)?));
+        }
+        if matches!(self.command, Command::Stores(_)) {
             return Ok(false);
         }
         // Release 0.1.4 applies it without effect.
-        if certifies(&self.0) {
+        if certifies(&self.command) {
             return Ok(is_fixed && state.feature_level()? >= FEATURE_LEVEL_RECOVERY);
         }
         let mut bytes = 0;
-        for put in rewrites(&self.0).into_iter().filter(|put| is_fixed && !put.key.is_empty()) {
+        for put in rewrites(&self.command).into_iter().filter(|put| is_fixed && !put.key.is_empty())
+        {
             let old = state.range(&RangeRequest { key: put.key.clone(), ..Default::default() })?;
             bytes += old.kvs.first().map_or(0, |pair| pair.value.len() as u64);
             if bytes > REWRITTEN_BYTES_MAX {

@@ -133,8 +133,8 @@ fn lying_leader_neither_stops_nor_fills_honest_members() {
             send_snapshot(cluster, term, index, held_bytes);
         });
     }
-    // The next honest leader commits this entry.
-    let members = ids.map(|id| MemberDirectory { member: id.0, directory: 1 }).to_vec();
+    // The next honest leader commits this entry, which is too large to have an effect.
+    let members = ids.map(|id| MemberDirectory { member: id.0, directory: 1 }).repeat(500);
     let directories = sealed(ids[LIAR], &Command::MemberDirectories(MemberDirectories { members }));
     as_leader(cluster, 0, "ignored-command", |cluster, term, last| {
         let entries = vec![entry(term, EntryKind::Normal, directories.clone())];
