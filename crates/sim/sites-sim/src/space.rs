@@ -73,7 +73,7 @@ fn tally_of_a_backlog_has_far_fewer_parts_than_batches() {
     assert!((1..500).contains(&format!("{shares:?}").matches("last_seq").count()));
 }
 
-/// A site with a quota of 1,600 bytes that caches `c/`.
+/// A site that caches `c/`. Its quota of 1,600 bytes is so small that the reserve is a quarter.
 struct Cache {
     parent: Cluster,
     site: Cluster,
@@ -166,6 +166,34 @@ fn cache_stops_growing_at_three_quarters_and_follows_again_after_deletions() {
         .for_each(|number| cache.parent.change(KeyWrite::delete(write(number, 1).key), 1).unwrap());
     cache.run();
     assert_eq!((cache.site.count("c/"), cache.room.failure()), (7, None));
+}
+
+#[test]
+fn cache_grows_to_fifteen_sixteenths_unless_that_leaves_less_than_4_mib() {
+    let large = KeyWrite::put("c/k", vec![0; 5 << 20]);
+    for (quota_bytes, limit_bytes) in [(128 << 20, 120 << 20), (32 << 20, 28 << 20)] {
+        for (excess_bytes, keys) in [(0, 1), (1, 0)] {
+            let mut cache = Cache::new();
+            cache.parent.limits.feed_bytes = u64::MAX;
+            cache.quota_bytes = quota_bytes;
+            cache.site.history_bytes = limit_bytes + excess_bytes - put_bytes([&large]);
+            cache.change(large.clone());
+            assert_eq!(cache.site.count("c/"), keys, "{quota_bytes}");
+        }
+    }
+}
+
+#[test]
+fn site_keeps_its_history_up_to_seven_eighths_of_a_usual_quota() {
+    let large = KeyWrite::put("c/k", vec![0; 2 << 20]);
+    for (used_bytes, compactions) in [(56 << 20, 0), ((56 << 20) + 1, 1)] {
+        let mut cache = Cache::new();
+        cache.parent.limits.feed_bytes = u64::MAX;
+        cache.quota_bytes = 64 << 20;
+        cache.site.history_bytes = used_bytes - put_bytes([&large]);
+        cache.change(large.clone());
+        assert_eq!((cache.site.count("c/"), cache.compactions), (1, compactions));
+    }
 }
 
 #[test]
@@ -363,7 +391,7 @@ fn prefix_of_more_than_its_part_of_16_mib_is_large_under_any_quota() {
     for (value_bytes, keys) in [(15 << 20, 1), (16 << 20, 0)] {
         let mut cache = Cache::new();
         cache.parent.limits.feed_bytes = u64::MAX;
-        (cache.quota_bytes, cache.site.history_bytes) = (1 << 30, 3 << 28);
+        (cache.quota_bytes, cache.site.history_bytes) = (1 << 30, 15 << 26);
         cache.change(KeyWrite::put("c/k", vec![0; value_bytes]));
         assert_eq!(cache.site.count("c/"), keys);
     }

@@ -6,8 +6,10 @@
 //! says so. None of this is replicated, so it holds at every feature level and under every parent.
 //!
 //! The parent also decides how large a prefix is when it grants it, so that load waits in the same
-//! way, but later, since it becomes one of the site's own prefixes. A small prefix may use room
-//! that is closed to the large ones.
+//! way. A small prefix may use room that is closed to the large ones.
+//!
+//! Both stop only shortly before the quota, since a site serves any prefix that fits. A cache is
+//! never evicted for the site's own writes: its watchers would see deletions that never happened.
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
@@ -24,18 +26,23 @@ use crate::{
 
 /// One part in this many of a site's quota is closed to the growth of large caches. Changes
 /// that do not grow them may use half of that part, until the next compaction.
-const CACHE_RESERVE_PART: u64 = 4;
+const CACHE_RESERVE_PART: u64 = 16;
+/// The reserve is at least this large, so that its half holds a page and the largest usual value.
+const CACHE_RESERVE_BYTES_MIN: u64 = 4 << 20;
+/// Under a quota too small for that, it is one part in this many.
+const SMALL_QUOTA_RESERVE_PART: u64 = 4;
 /// One part in this many is closed to the load of a large grant.
 const GRANT_RESERVE_PART: u64 = 16;
 /// One part in this many is closed even to small prefixes.
 const SMALL_RESERVE_PART: u64 = 32;
-/// A prefix is small if it is within its fair share of one part in this many of the quota. So a
-/// crowd of middling prefixes leaves the reserve alone.
-const SMALL_PART: u64 = 8;
+/// A prefix is small if it is within its fair share of one part in this many of the caches'
+/// reserve. So a crowd of middling prefixes leaves the rest of the reserve alone.
+const SMALL_PART: u64 = 2;
 /// That part is at most this large, which bounds the read that measures it.
 const SMALL_BYTES_MAX: u64 = 16 << 20;
-/// Above half of the quota, the site compacts when caches have written one part in this many.
-const COMPACTION_PART: u64 = 16;
+/// With less than twice the caches' reserve left, the site compacts whenever caches have written
+/// one part in this many of that reserve.
+const COMPACTION_PART: u64 = 4;
 /// The pause before a cache without room asks for its changes again.
 const RETRY_MS: u64 = 2_000;
 
@@ -151,8 +158,9 @@ impl CacheRoom {
         let QuotaUse { used_bytes, quota_bytes, .. } = quota;
         let bytes = self.uncompacted_bytes.unwrap_or(0);
         let is_urgent = !self.stalls.is_empty() || used_bytes > rewrite_limit(quota_bytes);
-        (bytes > 0 && is_urgent)
-            || (bytes > quota_bytes / COMPACTION_PART && used_bytes > quota_bytes / 2)
+        let reserve_bytes = cache_reserve(quota_bytes);
+        let is_tight = used_bytes > quota_bytes - 2 * reserve_bytes;
+        (bytes > 0 && is_urgent) || (bytes > reserve_bytes / COMPACTION_PART && is_tight)
     }
 
     /// Notes that the site has compacted all its history.
@@ -171,13 +179,14 @@ impl CacheRoom {
     }
 }
 
-/// The quota without one part in `part`.
-fn short_of(quota_bytes: u64, part: u64) -> u64 {
-    quota_bytes - quota_bytes / part
+/// The bytes of the quota that are closed to the growth of large caches.
+fn cache_reserve(quota_bytes: u64) -> u64 {
+    let least = CACHE_RESERVE_BYTES_MIN.min(quota_bytes / SMALL_QUOTA_RESERVE_PART);
+    (quota_bytes / CACHE_RESERVE_PART).max(least)
 }
 
 fn rewrite_limit(quota_bytes: u64) -> u64 {
-    short_of(quota_bytes, 2 * CACHE_RESERVE_PART)
+    quota_bytes - cache_reserve(quota_bytes) / 2
 }
 
 /// The size of the site's keys in `span`. The read ends once it has passed `bytes_max`.
@@ -211,7 +220,8 @@ impl PrefixRoom<'_> {
                 replaced += put_bytes(&stored);
             }
         }
-        let fits = self.take(bytes, GRANT_RESERVE_PART, || replaced);
+        let reserve_bytes = self.quota.quota_bytes / GRANT_RESERVE_PART;
+        let fits = self.take(bytes, reserve_bytes, || replaced);
         offer.page.take_if(|_| !fits);
         fits
     }
@@ -220,11 +230,12 @@ impl PrefixRoom<'_> {
     /// is not loaded. Returns whether all fitted.
     fn trim_cache(&mut self, offer: &mut PrefixOffer, from: Option<&Bytes>) -> bool {
         let view = self.view;
+        let reserve_bytes = cache_reserve(self.quota.quota_bytes);
         let fitting = offer.batches.iter().take_while(|batch| {
             let writes = || batch.writes.iter().filter(|it| from.is_none_or(|from| it.key < from));
             let replaced =
                 || writes().map(|write| stored_bytes(view, &SiteSpan::key(&write.key), 0)).sum();
-            self.take(put_bytes(writes()), CACHE_RESERVE_PART, replaced)
+            self.take(put_bytes(writes()), reserve_bytes, replaced)
         });
         let fitting = fitting.count();
         let cut = offer.batches.split_off(fitting);
@@ -233,7 +244,7 @@ impl PrefixRoom<'_> {
                 let end = page.next.clone().or_else(|| prefix_end(&offer.prefix));
                 let span = SiteSpan { start: from.clone(), end };
                 let bytes = put_bytes(&page.pairs);
-                self.take(bytes, CACHE_RESERVE_PART, || stored_bytes(view, &span, 2 * bytes))
+                self.take(bytes, reserve_bytes, || stored_bytes(view, &span, 2 * bytes))
             });
         if !is_whole {
             offer.position = offer.position.saturating_sub(cut.len() as u64);
@@ -243,17 +254,17 @@ impl PrefixRoom<'_> {
         is_whole
     }
 
-    /// Charges a change that puts `bytes` in the place of `replaced` ones, if it fits. One part in
-    /// `reserve_part` of the quota is closed to the growth of a large prefix.
-    fn take(&mut self, bytes: u64, reserve_part: u64, replaced: impl FnOnce() -> u64) -> bool {
+    /// Charges a change that puts `bytes` in the place of `replaced` ones, if it fits. The last
+    /// `reserve_bytes` of the quota are closed to the growth of a large prefix.
+    fn take(&mut self, bytes: u64, reserve_bytes: u64, replaced: impl FnOnce() -> u64) -> bool {
         let QuotaUse { used_bytes, quota_bytes, is_full } = *self.quota;
         let is_within = |limit: u64| !is_full && used_bytes.saturating_add(bytes) <= limit;
-        let fits = bytes == 0 || is_within(short_of(quota_bytes, reserve_part)) || {
+        let fits = bytes == 0 || is_within(quota_bytes - reserve_bytes) || {
             let replaced = replaced();
             // A change that halves its keys is the way out for a site that is full already.
             (bytes <= replaced && is_within(rewrite_limit(quota_bytes)))
                 || (2 * bytes <= replaced && used_bytes > rewrite_limit(quota_bytes))
-                || (is_within(short_of(quota_bytes, SMALL_RESERVE_PART))
+                || (is_within(quota_bytes - quota_bytes / SMALL_RESERVE_PART)
                     && self.stays_small(bytes.saturating_sub(replaced)))
         };
         if fits {
@@ -269,7 +280,7 @@ impl PrefixRoom<'_> {
 
     /// The bytes by which the prefix can grow and stay [small](SMALL_PART). `None` if it is large.
     fn measure_slack(&self) -> Option<u64> {
-        let mut left = (self.quota.quota_bytes / SMALL_PART).min(SMALL_BYTES_MAX);
+        let mut left = (cache_reserve(self.quota.quota_bytes) / SMALL_PART).min(SMALL_BYTES_MAX);
         let size_of =
             |prefix, bytes_max| stored_bytes(self.view, &SiteSpan::prefix(prefix), bytes_max);
         let own = size_of(&self.prefix, left);

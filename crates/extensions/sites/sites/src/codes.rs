@@ -52,7 +52,7 @@ quorate_duties::finding_codes! {
          with `site recover NAME PREFIX`, and delete the rest with `site discard NAME PREFIX`.";
 
     SITE_CACHE_FULL = "site-cache-full",
-        "A site has no room for a shared prefix, so its cache is out of date. A quarter of the \
+        "A site has no room for a shared prefix, so its cache is out of date. The last part of the \
          site's quota is kept for its own prefixes. Or a granted prefix is too large to load.",
         "Raise the site's quota with `quorate ctl settings set quota-backend-bytes SIZE` there. \
          Or, at the parent, delete keys of a shared prefix or run `site unshare PREFIX NAME`. For \
