@@ -386,6 +386,61 @@ fn large_caches_stop_neither_small_ones_nor_the_sites_own_puts() {
     }
 }
 
+/// A prefix that does not fit is granted at any time, in half of the seeds beside a cache that
+/// grows without end. The site's own keys and the small caches stay below 1/32 of the quota.
+#[test]
+fn large_grant_stops_neither_small_caches_nor_the_sites_own_puts() {
+    const SMALL: [&str; 3] = ["a/", "c/", "z/"];
+    let fill = |parent: &mut Cluster, prefix: &str, keys: usize| {
+        for number in 0..keys {
+            let write = KeyWrite::put(format!("{prefix}g{number}"), vec![1; 5_400]);
+            parent.change(write, 1).unwrap();
+        }
+    };
+    for seed in 0..quorate_test_support::cases(12, 60) {
+        let random = &mut SplitMix64::mixed(seed);
+        let mut cache = Cache::new();
+        cache.quota_bytes = 256_000;
+        cache.parent.limits.batch_bytes = random.one_of([500, 1_500]);
+        cache.parent.limits.feed_bytes = random.one_of([2_000, 1 << 20]);
+        if random.one_in(2) {
+            fill(&mut cache.parent, "x/", 8);
+            cache.parent.apply(1, SiteChange::Share(about("x/", "a")));
+            cache.run();
+        }
+        let granted_at = random.index(100);
+        let mut shared = vec!["c/"];
+        for step in 0..150 {
+            if step == granted_at {
+                fill(&mut cache.parent, "b/", 50);
+                cache.parent.apply(1, grant("b/", "a", 0));
+            }
+            let prefix = random.one_of(SMALL);
+            if random.one_in(10) && !shared.contains(&prefix) {
+                shared.push(prefix);
+                cache.parent.apply(1, SiteChange::Share(about(prefix, "a")));
+            }
+            let growth = KeyWrite::put(format!("x/{step}"), vec![1; random.index(1_500)]);
+            cache.parent.change(growth, 1).unwrap();
+            let key = format!("{}{}", random.one_of(SMALL), random.below(4));
+            cache.parent.change(KeyWrite::put(key, vec![2; random.index(60)]), 1).unwrap();
+            cache.site.change(KeyWrite::put(format!("p/{}", step / 8), "own"), 1).unwrap();
+            assert!(cache.quota().used_bytes <= cache.quota_bytes, "{seed}: own puts fail");
+            cache.exchange(random.one_of([100, 2_000]));
+            let failure = cache.room.failure().map_or_default(|it| it.text);
+            assert!(SMALL.iter().all(|it| !failure.contains(it)), "{seed}: {failure}");
+        }
+        (0..200).for_each(|_| _ = cache.exchange(500));
+        assert!(cache.quota().used_bytes > cache.quota_bytes / 8 * 7, "{seed}: the load is short");
+        assert!(cache.room.failure().unwrap().text.contains("the granted prefix"), "{seed}");
+        for prefix in shared {
+            let [cached, wanted] = [&cache.site, &cache.parent]
+                .map(|it| it.pairs(&SiteSpan::prefix(&prefix.into()), usize::MAX));
+            assert_eq!(cached, wanted, "{seed}");
+        }
+    }
+}
+
 #[test]
 fn prefix_of_more_than_its_part_of_16_mib_is_large_under_any_quota() {
     for (value_bytes, keys) in [(15 << 20, 1), (16 << 20, 0)] {
