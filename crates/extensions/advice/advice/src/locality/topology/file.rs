@@ -78,9 +78,11 @@ fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
 }
 
 /// Rewrites the local tags that `serde_saphyr` would take for an application's types. One on a
-/// number is dropped, and one such as `!null` becomes the standard `!!null`. Lines stay in place.
+/// number or a null is dropped, and one such as `!null` becomes the standard `!!null`. Lines stay
+/// in place.
 fn with_standard_tags(text: &str) -> String {
     const TYPES: [&str; 8] = ["binary", "bool", "float", "int", "map", "null", "seq", "str"];
+    const NULLS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
     let mut rewritten = String::new();
     let mut copied = 0;
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
@@ -91,9 +93,13 @@ fn with_standard_tags(text: &str) -> String {
         let is_local = !name.contains(['!', '<']);
         let is_number =
             matches!(&event, Event::Scalar { value, .. } if value.parse::<f64>().is_ok());
+        // A bare `!` makes a string of it.
+        let is_null = !name.is_empty()
+            && !TYPES.contains(&name)
+            && matches!(&event, Event::Scalar { value, .. } if NULLS.contains(&&**value));
         rewritten.push_str(before);
         copied = start;
-        if is_local && is_number && name != "binary" {
+        if is_local && (is_number || is_null) && name != "binary" {
             copied += 1 + name.len();
         } else if TYPES.contains(&name) {
             rewritten.push('!');
