@@ -17,28 +17,43 @@
 #   --room BYTES                fails unless its disk has room for that much data
 #   --swap MARK                 it is stopped or new, sets its data aside, and takes the staged data
 #   --vacate [--check]          it is stopped or new, sets its data aside, and is to join the restored cluster
+#   --old-release               prints 0.5.0 if the host has that release after a restore, and changes nothing
 # The work is done by `quorate install-host`. This script finds a program that has that command.
 set -eu
 cd "$(dirname "$0")"
 
 # The version of the interface between this directory and the program that this option needs.
 case "${1:-}" in
---stage | --restage | --staged-bytes | --room | --swap | --vacate | --resolve | --check | --stop) version=2 ;;
+--stage | --restage | --staged-bytes | --room | --swap | --vacate | --resolve | --check | --stop | --old-release) version=2 ;;
 *) version=1 ;;
 esac
 is_usable() {
     [ "$("$1" install-host "$version" --probe 2>/dev/null </dev/null)" = usable ]
 }
-
-! is_usable /usr/bin/quorate || exec /usr/bin/quorate install-host "$version" "$@"
-
-# The host has no program yet, or an older one. /dev/shm, /run and /tmp may be mounted with noexec.
-if [ -e quorate ] || [ -e quorate.deb ]; then
+# /dev/shm, /run and /tmp may be mounted with noexec.
+make_scratch() {
     scratch=$(mktemp -d /var/lib/quorate-program-XXXXXX)
     trap 'rm -rf "$scratch"' EXIT
     trap 'exit 1' HUP INT PIPE TERM
     chmod 755 "$scratch"
     program=$scratch/usr/bin/quorate
+}
+
+if [ "$*" = --old-release ]; then
+    ! is_usable /usr/bin/quorate || exit 0
+    make_scratch
+    [ ! -e quorate.deb ] || dpkg-deb --extract quorate.deb "$scratch"
+    ! is_usable "$program" || exit 0
+    version=1
+    if is_usable /usr/bin/quorate || is_usable "$program"; then echo 0.5.0; fi
+    exit 0
+fi
+
+! is_usable /usr/bin/quorate || exec /usr/bin/quorate install-host "$version" "$@"
+
+# The host has no program yet, or an older one.
+if [ -e quorate ] || [ -e quorate.deb ]; then
+    make_scratch
     [ ! -e quorate ] || install -D -m 755 quorate "$program"
     is_usable "$program" || [ ! -e quorate.deb ] || dpkg-deb --extract quorate.deb "$scratch"
     if is_usable "$program"; then

@@ -93,7 +93,7 @@ pub(super) fn write(
         is_bootstrapped: false,
         is_drill: true,
     };
-    Ok(report(&folder, &situation, &["hosts".into()]))
+    report(&folder, &situation, &["hosts".into()])
 }
 
 /// Refuses a name, an address or, on this machine, a port that production has or had.

@@ -44,6 +44,11 @@ const WRITTEN: &str = ".written.yaml";
 const BOOTSTRAPPED: &str = "founded";
 /// The mark of the restore whose steps may run. Any other run of `init` withdraws them.
 const RESTORE: &str = ".restore";
+/// The steps to which those of a restore hand over if all hosts stay at release 0.5.0.
+const OLD_STEPS: &str = ".steps-0.5.0";
+/// The highest feature level of that release.
+const OLD_FEATURE_LEVEL: &str = "7";
+const FEATURE_LEVEL_FLAG: &str = "--feature-level";
 
 /// What the operator asks for, besides the description.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,9 +79,22 @@ impl Act {
     fn restores_once(&self, mode: Mode) -> bool {
         let Self::Restore { goal, .. } = self else { return false };
         let mut words = goal.iter().flat_map(|it| it.splitn(2, '='));
-        let level = words.find(|it| *it == "--feature-level").and_then(|_| words.next());
+        let level = words.find(|it| *it == FEATURE_LEVEL_FLAG).and_then(|_| words.next());
         let level = level.and_then(|it| it.parse::<u8>().ok());
         mode != Mode::Bft && level.is_none_or(|it| it >= FEATURE_LEVEL_RESTORE_GATE)
+    }
+
+    /// The same restore for hosts that stay at release 0.5.0. `None` if they need no other, or if
+    /// the operator has chosen a feature level.
+    fn for_old_hosts(&self, next: &Written) -> Option<Self> {
+        let Self::Restore { source, goal, mark } = self else { return None };
+        let has_level = goal.iter().any(|it| it.split('=').next() == Some(FEATURE_LEVEL_FLAG));
+        if has_level || next.is_in_place || !self.restores_once(next.wanted.mode) {
+            return None;
+        }
+        let mut goal = goal.clone();
+        goal.extend([FEATURE_LEVEL_FLAG, OLD_FEATURE_LEVEL].map(str::to_owned));
+        Some(Self::Restore { source: source.clone(), goal, mark: mark.clone() })
     }
 }
 
@@ -123,7 +141,7 @@ pub(super) fn create(
         is_bootstrapped: false,
         is_drill: false,
     };
-    Ok(report(directory, &situation, &["hosts".into(), "clients".into(), "backup.key".into()]))
+    Ok(report(directory, &situation, &["hosts".into(), "clients".into(), "backup.key".into()])?)
 }
 
 /// Brings an existing directory up to its description, and returns the steps. `superseded` is the
@@ -268,20 +286,31 @@ fn update_by(
     changes::write_declaration(&mut editor, &next, declared)?;
     // Last, so that an interrupted run is made again.
     editor.write(WRITTEN, &next.to_yaml())?;
-    Ok(report(directory, &Situation { declared, ..situation }, &editor.changed))
+    Ok(report(directory, &Situation { declared, ..situation }, &editor.changed)?)
 }
 
-fn report(directory: &Path, situation: &Situation<'_>, changed: &[String]) -> String {
+/// Prints the warnings, and returns the steps. It writes [`OLD_STEPS`] if they may need those.
+fn report(
+    directory: &Path,
+    situation: &Situation<'_>,
+    changed: &[String],
+) -> anyhow::Result<String> {
     if situation.next.wanted.hosts.len() < 3 && !situation.is_drill {
         output::complain("warning: a cluster of fewer than three members survives no failure");
     }
     // Not in the script, where the commands of the remedies would pass for steps.
     warn(isolation::warnings(directory, situation));
-    let script =
-        steps::script(directory.to_string_lossy().trim_end_matches('/'), situation, changed);
+    let typed = directory.to_string_lossy();
+    let typed = typed.trim_end_matches('/');
+    if let Some(act) = situation.act.for_old_hosts(situation.next) {
+        let text =
+            steps::script(typed, &Situation { act: &act, ..*situation }, changed).text + "\n";
+        files::put(&directory.join(OLD_STEPS), text.as_bytes(), 0o644)?;
+    }
+    let script = steps::script(typed, situation, changed);
     // The script itself often goes into a file.
     if !std::io::IsTerminal::is_terminal(&std::io::stdout()) {
         warn(script.warnings);
     }
-    script.text
+    Ok(script.text)
 }

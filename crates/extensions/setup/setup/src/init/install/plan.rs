@@ -326,7 +326,16 @@ impl Planner<'_> {
         self.prepare_reader()?;
         // Release 0.5.0 compares the description only with the backup that it restores.
         let uses_installed = self.seen.program == Program::Current || self.seen.has_newer_package;
-        self.actions.push(Action::Rehearse { arguments: arguments.clone(), data, uses_installed });
+        let rehearse = |uses_installed| Action::Rehearse {
+            arguments: arguments.clone(),
+            data: data.clone(),
+            uses_installed,
+        };
+        self.actions.push(rehearse(uses_installed));
+        // That release makes the restore, and may be unable to read the backups of a later one.
+        if !uses_installed && self.seen.program == Program::FirstInterface {
+            self.actions.push(rehearse(true));
+        }
         Ok(())
     }
 

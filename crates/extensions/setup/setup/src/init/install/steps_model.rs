@@ -139,6 +139,8 @@ impl<'a> World<'a> {
         for line in script.lines().map(str::trim).filter(|it| !it.is_empty()) {
             let words: Vec<_> = line.split(' ').map(|it| it.trim_matches('\'')).collect();
             is_skipping &= line != "fi";
+            // No host of the model has release 0.5.0.
+            is_skipping |= line.contains("--old-release");
             if is_skipping || NEUTRAL.iter().any(|it| line.starts_with(it)) {
                 continue;
             }

@@ -5,12 +5,13 @@
 //! comes last, so the new cluster exists only when no described host can serve the old one.
 //!
 //! In BFT mode, and for an earlier feature level, every host rehearses and then restores by itself.
+//! Release 0.5.0 can only do that, so the steps first ask the hosts for their release.
 
 use quorate_cli_common::output::listed;
 
 use super::{Situation, Writer, at_address};
 use crate::init::{
-    cluster::{BOOTSTRAPPED, DECLARATION, Mode, RESTORE},
+    cluster::{BOOTSTRAPPED, DECLARATION, Mode, OLD_FEATURE_LEVEL, OLD_STEPS, RESTORE},
     hosts::Host,
     install::{IN_PLACE, INTERFACE},
     texts::shell,
@@ -79,6 +80,13 @@ impl Writer<'_> {
         let Some((first, others)) = self.hosts().split_first() else { return };
 
         self.warn_of_losses();
+        if is_drill && !next.is_in_place {
+            self.heading("The drill's hosts get production's package.");
+            self.lines.push(format!("[ ! -e {at}/../quorate.deb ] || ln -sf ../quorate.deb {at}/"));
+        }
+        if act.for_old_hosts(next).is_some() {
+            self.hand_over_to_old_steps(mark);
+        }
         self.heading("A second restore would lose the writes since the first.");
         if !next.is_in_place {
             self.lines.push(format!("if grep -qsx '{mark} {RESTORED}' {at}/{RESTORE}; then"));
@@ -92,9 +100,6 @@ impl Writer<'_> {
             "grep -qsx {mark} {at}/{RESTORE} || \
              {{ echo 'these steps were taken, or init has run since: run init again, and without --restore if the members were restored' >&2; exit 1; }}"
         ));
-        if is_drill && !next.is_in_place {
-            self.lines.push(format!("[ ! -e {at}/../quorate.deb ] || ln -sf ../quorate.deb {at}/"));
-        }
         if act.restores_once(self.mode()) {
             self.restore_once(first, others, &goal, mark);
         } else {
@@ -112,6 +117,25 @@ impl Writer<'_> {
                  and wipe their hosts, which hold production's data."
             ));
         }
+    }
+
+    /// The hosts of a lost cluster do not answer `init`, so the steps ask them. One host with a
+    /// later release keeps the usual steps, since the backups may then be of a later feature level.
+    fn hand_over_to_old_steps(&mut self, mark: &str) {
+        self.heading("If all hosts stay at release 0.5.0, take the steps that it can run.");
+        let at = &self.at;
+        let is_old =
+            |host: &Host| format!("[ \"$({at}/on {} --old-release)\" = 0.5.0 ]", host.name);
+        let are_old = self.hosts().iter().map(is_old).collect::<Vec<_>>().join(" && ");
+        self.lines.extend([
+            format!("if grep -qsw {mark} {at}/{RESTORE} && {are_old}; then"),
+            format!(
+                "  echo 'warning: the hosts stay at release 0.5.0, so each restores by itself, at \
+                 feature level {OLD_FEATURE_LEVEL}. Keep clients away until the steps end' >&2"
+            ),
+            format!("  exec sh {at}/{OLD_STEPS}"),
+            "fi".to_owned(),
+        ]);
     }
 
     fn restore_once(&mut self, first: &Host, others: &[Host], goal: &Goal, mark: &str) {

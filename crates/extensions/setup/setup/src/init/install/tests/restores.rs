@@ -62,12 +62,50 @@ fn program_of_the_first_interface_restores_only_each_host() {
     actions("--restore /b", &seen);
     assert!(matches!(
         *actions("--check /b", &seen),
-        [Action::Rehearse { uses_installed: false, .. }]
+        [
+            Action::Rehearse { uses_installed: false, .. },
+            Action::Rehearse { uses_installed: true, .. }
+        ]
     ));
     assert_refused(&["--stage M /b", "--vacate --check", "--vacate"], &seen, "--feature-level 7");
     seen.has_newer_package = true;
     assert_eq!(actions("--stage M /b", &seen)[0], Action::InstallPackage);
     assert!(actions("--vacate", &seen).contains(&Action::InstallPackage));
+}
+
+#[test]
+fn host_stays_at_the_old_release_unless_its_program_or_the_package_is_newer() {
+    // Functions stand for the installed program and for dpkg. A program is its highest interface.
+    let stubs = r#"installed() { [ "$2" -le "$INSTALLED" ] && echo usable; }
+        extract() {
+            mkdir -p "$3/usr/bin"
+            printf '#!/bin/sh\n[ $2 -le %s ] && echo usable\n' "$(cat "$2")" >"$3/usr/bin/quorate"
+            chmod 755 "$3/usr/bin/quorate"
+        }
+    "#;
+    let script = crate::init::texts::INSTALL
+        .replace(" /usr/bin/quorate", " installed")
+        .replace("dpkg-deb", "extract")
+        .replace("/var/lib/", "./");
+    for (installed, package, printed) in [
+        ("1", None, "0.5.0\n"),
+        ("1", Some("1"), "0.5.0\n"),
+        ("0", Some("1"), "0.5.0\n"),
+        ("1", Some("2"), ""),
+        ("2", Some("1"), ""),
+        ("0", None, ""),
+    ] {
+        let home = tempfile::tempdir().unwrap();
+        if let Some(package) = package {
+            fs::write(home.path().join("quorate.deb"), package).unwrap();
+        }
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("{stubs}{script}")).args(["./install.sh", "--old-release"]);
+        let output = shell.env("INSTALLED", installed).current_dir(&home).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), printed, "{installed} {package:?}");
+        assert_eq!(fs::read_dir(&home).unwrap().count(), usize::from(package.is_some()));
+    }
 }
 
 #[test]
