@@ -261,7 +261,8 @@
     book/tls#make-the-keys: generate self-signed certificates
     book/tls#start-the-members: enable TLS; set up TLS or HTTPS; require client certificates; client connects without a certificate;
       TLS between peers
-    book/tls#connect-with-etcdctl-or-curl-over-https: skip certificate verification; client with TLS certificates
+    book/tls#connect-with-etcdctl-or-curl-over-https: skip certificate verification; client with TLS certificates;
+      connect to a member with auto TLS or a self-signed certificate
     book/tls#use-your-own-ca: same certificate for all nodes; certificate requirements; peer and client certificates; auto TLS
     book/tls#issue-or-renew-a-certificate: certificate for a new member or client; validity of certificates
     book/tls#rotation-and-revocation: replace certificates without a restart or downtime; revoke a certificate
