@@ -24,6 +24,8 @@ NEWEST_LEVEL = 8
 # How many writes are acknowledged after each restart, at least.
 WRITES_PER_STEP = 5
 SIDE_BY_SIDE = 2
+# The doctor rightly reports this, since each round restarts the leader at least once.
+RESTARTS_FINDING = "frequent-elections"
 
 
 def archived(founder):
@@ -129,12 +131,12 @@ class Upgrade:
             self.machine.until("the standby agrees", lambda it=standby: "agrees" in it.try_ctl("standby", "status", "--compare").stdout)
         if (self.machine.home / "archive").exists():
             self.restore()
-        self.world.cluster.doctor_is_content(*self.world.standing_findings)
+        self.world.cluster.doctor_is_content(RESTARTS_FINDING, *self.world.standing_findings)
         print(f"writes={sum(len(it.acknowledged) for it in self.writers)} failed={sum(it.failed for it in self.writers)}")
 
     def restore(self):
         """The archive that both releases wrote has every write."""
-        self.world.cluster.doctor_is_content()
+        self.world.cluster.doctor_is_content(RESTARTS_FINDING)
         self.machine.stop(*self.machine.processes)
         member = self.world.founder.process("restored", "--tikv")
         member.membership = ["--initial-cluster", f"{member.name}={member.peer}"]
