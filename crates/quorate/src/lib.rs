@@ -35,7 +35,7 @@
 //! ```
 //!
 //! That is a cluster of one; each further initial member adds a pair of number and address. Outside
-//! of an example, an operator's command chooses the [`Start`]. The [guide](guide/index.html) goes
+//! of an example, an operator's command chooses the [`Start`]. [The guide](guide/index.html) goes
 //! on from here.
 //!
 //! ## Commands and reads
