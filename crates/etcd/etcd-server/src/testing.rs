@@ -10,6 +10,7 @@
 )]
 
 mod internals;
+mod meetings;
 mod twins;
 
 use std::{
@@ -39,6 +40,7 @@ use quorate_raft::NodeId;
 use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 
 pub use self::internals::{Internals, UNCERTIFIED_LIMITS};
+pub use self::meetings::Meetings;
 use crate::handle::Handle;
 use crate::members::join;
 use crate::messages::{Answer, Call};

@@ -1,8 +1,9 @@
 //! A member that was wiped begins a second cluster with the same ids.
 
 use quorate_etcd_member::ServerConfig;
+use quorate_test_support::cases;
 
-use crate::testing::{Cluster, Internals};
+use crate::testing::{Cluster, Internals, Meetings};
 
 fn recorded(cluster: &Cluster, member: usize) -> usize {
     Internals(&cluster.handle(member)).applied().member_directories().unwrap().len()
@@ -41,4 +42,17 @@ fn late_founder_is_recorded_at_the_first_contact() {
     cluster.introduce(0, 2);
     cluster.pass_ms(100);
     assert_eq!(recorded(&cluster, 0), 3);
+}
+
+#[test]
+fn no_state_mixes_two_clusters_whoever_meets_after_a_wipe() {
+    let is_parted = |seed: &u64| Meetings::run(&ServerConfig::default(), *seed, true);
+    assert_ne!((0..cases(16, 400)).filter(is_parted).count(), 0);
+}
+
+#[test]
+fn founders_that_meet_in_pairs_end_as_one_cluster() {
+    for seed in 0..cases(4, 100) {
+        assert!(!Meetings::run(&ServerConfig::default(), seed, false), "seed {seed}");
+    }
 }

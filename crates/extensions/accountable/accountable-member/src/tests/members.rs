@@ -1,20 +1,15 @@
 //! Commands, calls and handshakes at whole members.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::SeqCst},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::SeqCst},
 };
 
 use prost::Message as _;
 use quorate_accountable::{PeerAnomaly, RegistryChange};
 use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table};
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
-use quorate_etcd_kv::{
-    Command, MemberAttributes, MemberDirectories, MemberDirectory, MemberInfo, RequestError, Store,
-};
+use quorate_etcd_kv::{Command, MemberInfo, RequestError, Store};
 use quorate_etcd_proto::etcdserverpb::{AlarmRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_etcd_server::{
     ServerConfig,
@@ -29,14 +24,14 @@ use crate::{
     screen::{commands::*, hearsay::STRANGERS_MAX},
 };
 
-fn accountable(size: usize) -> (Cluster, usize) {
+pub(super) fn accountable(size: usize) -> (Cluster, usize) {
     let config = in_mode(ServerConfig::default());
     let mut cluster = Cluster::new(size, &config);
     let leader = cluster.leader();
     (cluster, leader)
 }
 
-fn is_ignored<T>(reply: &Result<T, ServerError>) -> bool {
+pub(super) fn is_ignored<T>(reply: &Result<T, ServerError>) -> bool {
     matches!(reply, Err(ServerError::Request(RequestError::TooManyOps)))
 }
 
@@ -57,90 +52,6 @@ fn commands_beyond_fixed_limits_stay_out_of_the_log() {
     assert!(taken(put("k", bytes - 20)) && !taken(put("k", bytes)), "{bytes} bytes");
     assert!(taken(txn(operations)) && !taken(txn(operations + 1)), "{operations} operations");
     assert!(taken(note(MEMBER_NOTE_BYTES_MAX - 9)) && !taken(note(MEMBER_NOTE_BYTES_MAX)));
-}
-
-/// A record that gives each of these members the directory 1.
-fn record(members: impl IntoIterator<Item = u64>) -> Command {
-    let members = members.into_iter().map(|member| MemberDirectory { member, directory: 1 });
-    Command::MemberDirectories(MemberDirectories { members: members.collect() })
-}
-
-#[test]
-fn false_directory_of_a_member_stops_it_neither_now_nor_at_a_restart() {
-    let (mut cluster, leader) = accountable(3);
-    let victim = (leader + 1) % 3;
-    let member = cluster.handle(victim).membership().me.0;
-    // It precedes the members' own records.
-    cluster.propose(leader, &record([member])).unwrap();
-    cluster.pass_ms(300);
-    let recorded = Internals(&cluster.handle(victim)).applied().member_directories().unwrap();
-    assert!(recorded.contains(&MemberDirectory { member, directory: 1 }), "{recorded:?}");
-    cluster.crash(victim);
-    cluster.propose(victim, &put("k", 1)).unwrap();
-    assert!((0..3).all(|number| cluster.foreign_peers(number).is_empty()));
-}
-
-#[test]
-fn accountable_twin_clusters_stay_apart() {
-    let config = in_mode(ServerConfig::default());
-    for (applies, crashes) in [(true, false), (true, true), (false, false), (false, true)] {
-        Cluster::assert_twins_stay_apart(&config, applies, crashes);
-    }
-}
-
-#[test]
-fn liar_with_two_directories_parts_no_honest_members() {
-    let mut cluster = Cluster::unmet(3, &in_mode(ServerConfig::default()));
-    cluster.cut.insert(2);
-    cluster.introduce(0, 1);
-    let liar = cluster.handle(2);
-    for (number, directory) in [(0, DirectoryId(5)), (1, DirectoryId(6))] {
-        let peer_info = PeerInfo { directory, ..liar.peer_info() };
-        cluster.handle(number).admits(liar.membership().me, peer_info);
-    }
-    for crashed in 0..2 {
-        cluster.run_until(|it| (0..2).all(|number| it.handle(number).serves()));
-        cluster.crash(crashed);
-    }
-    cluster.run_until(|it| it.handle(1).serves());
-    cluster.propose(1, &put("k", 1)).unwrap();
-    assert!((0..2).all(|number| cluster.foreign_peers(number).is_empty()));
-}
-
-#[test]
-fn cluster_that_has_served_without_records_takes_them_from_feature_level_8() {
-    let mut cluster = Cluster::new(1, &in_mode(testing::at_level(7)));
-    let rows = |cluster: &Cluster| {
-        Internals(&cluster.handle(0)).applied().member_directories().unwrap().len()
-    };
-    // The attributes precede all records, as in a log of release 0.5.0.
-    let attributes = Some(MemberAttributes::default());
-    let id = cluster.handle(0).membership().me.0;
-    let info = Command::MemberInfo(MemberInfo { id, attributes, ..MemberInfo::default() });
-    Internals(&cluster.handle(0)).propose(&info, drop);
-    cluster.leader();
-    cluster.pass_ms(1_000);
-    assert_eq!(account(&cluster, 0).take_anomalies(), BTreeMap::new(), "it proposes none");
-    let reply = cluster.propose(0, &record([7]));
-    assert!(is_ignored(&reply) && rows(&cluster) == 0, "{reply:?}");
-    let handle = cluster.handle(0);
-    cluster.wait(handle.raise_level(None, 8)).unwrap();
-    cluster.run_until(|cluster| rows(cluster) == 1);
-}
-
-#[test]
-fn records_of_directories_are_bounded() {
-    let (mut cluster, leader) = accountable(1);
-    let rows = MEMBER_ROWS_MAX as u64;
-    for (members, is_refused) in [
-        (1..2 * rows, true),
-        (1..rows / 2, false),
-        (rows / 2..rows + 1, false),
-        (rows + 1..rows + 2, true),
-    ] {
-        let reply = cluster.propose(leader, &record(members));
-        assert_eq!(is_ignored(&reply), is_refused, "{reply:?}");
-    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Each check of the screen at its limit. `quorate-cli` has a liar meet real servers.
 
 mod certified;
+mod directories;
 mod members;
 mod raft;
 mod restore;

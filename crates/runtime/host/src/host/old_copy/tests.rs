@@ -1,9 +1,11 @@
 //! One guard, whose peer the test plays.
 
+mod founders;
+
 use std::time::Duration;
 
-use quorate_node::{DirectoryId, Entry, NodeIo, PeerInfo};
-use quorate_raft::{EntryKind, EntryMeta, Index, IoToken, Message, Term};
+use quorate_node::{DirectoryId, PeerInfo};
+use quorate_raft::{Message, Term};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
 use super::*;
@@ -52,11 +54,6 @@ fn starts(nonces: &[u64]) -> Vec<Generation> {
     generations.own
 }
 
-/// Takes each byte of an entry for a directory of the peer.
-fn directories_of_two(entry: &Entry) -> Vec<(NodeId, DirectoryId)> {
-    entry.payload.iter().map(|byte| (TWO, DirectoryId(u64::from(*byte)))).collect()
-}
-
 impl Guarded {
     /// Starts after a power cut, with the guard off.
     fn off(vfs: &MemoryVfs) -> Self {
@@ -89,26 +86,6 @@ impl Guarded {
     fn hear(&self, starts: Vec<Generation>, known: Option<Generation>) {
         let statement = Statement { wants_reply: true, starts, known, founders: Vec::new() };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
-    }
-
-    /// Hears a statement that confirms this start.
-    fn hear_founders(&self, founders: Vec<(NodeId, DirectoryId)>) {
-        let known = Some(self.shown());
-        let statement = Statement { wants_reply: false, starts: starts(&[7]), known, founders };
-        assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
-    }
-
-    /// Replaces the log from `index` on by one entry, for [`directories_of_two`].
-    fn append(&self, index: u64, payload: &'static [u8]) {
-        let bytes = u32::try_from(payload.len()).unwrap();
-        let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes };
-        self.process.host.note_log_writes(&[NodeIo::Save {
-            group: SYSTEM_GROUP,
-            token: IoToken(1),
-            hard_state: None,
-            first: Index(index),
-            entries: vec![Entry { meta, payload: Bytes::from_static(payload) }],
-        }]);
     }
 
     /// Takes the statements that were sent.
@@ -418,80 +395,6 @@ fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
         one.run_jobs();
         assert!(one.end().unwrap().is_stored);
     }
-}
-
-#[test]
-fn late_founder_is_held_and_ignored_if_its_log_has_another_directory() {
-    for (theirs, is_foreign) in [(0, false), (1, true)] {
-        let one = Guarded::off(&MemoryVfs::new());
-        one.guard.open(settings()).unwrap();
-        one.guard.count_start(1).unwrap();
-        let host = &one.process.host;
-        let me = host.identity.me;
-        let own = host.peer_info().directory;
-        host.learn_directories([(me, own)]).unwrap();
-        one.meet(ANSWERS);
-        assert!(!one.passes_message());
-        assert_eq!(one.said().pop().unwrap().founders, [(me, own)]);
-
-        one.hear_founders(vec![(me, DirectoryId(own.0 ^ theirs)), (TWO, DirectoryId(9))]);
-        one.meet(ANSWERS);
-        one.tick_after(Duration::from_mins(1));
-        assert_eq!(one.guard.foreign_peers().get(&TWO), is_foreign.then_some(&me));
-        assert_eq!(*one.delivered.lock(), usize::from(!is_foreign));
-        assert_eq!(one.passes_message(), !is_foreign);
-    }
-}
-
-#[test]
-fn first_appended_record_counts_until_it_is_overwritten() {
-    let one = Guarded::start(&MemoryVfs::new(), 1);
-    one.guard.read_directories_with(directories_of_two);
-    let is_heard = || {
-        one.hear_founders(vec![(TWO, DirectoryId(9))]);
-        one.passes_message()
-    };
-    one.append(2, &[8]);
-    one.append(3, &[9]);
-    assert!(!is_heard());
-    one.guard.set_refusing_records(true);
-    assert!(is_heard());
-    one.guard.set_refusing_records(false);
-    assert!(!is_heard());
-    one.append(2, &[]);
-    assert!(is_heard() && one.guard.foreign_peers().is_empty());
-    one.append(3, &[8]);
-    one.guard.note_committed(&[(TWO, DirectoryId(9))]);
-    assert!(is_heard(), "the state's record is the earlier one");
-}
-
-#[test]
-fn reconnected_peer_is_held_while_a_founder_is_unrecorded() {
-    for (own_count, their_count, passes) in [(1, 2, false), (2, 1, false), (2, 2, true)] {
-        let one = Guarded::start(&MemoryVfs::new(), 1);
-        one.guard.read_directories_with(directories_of_two);
-        let host = &one.process.host;
-        let founders = [(host.identity.me, host.peer_info().directory), (TWO, DirectoryId(9))];
-        one.guard.note_committed(&founders[..own_count]);
-        one.hear_founders(founders[..their_count].to_vec());
-        assert!(one.passes_message());
-        host.peer_disconnected(TWO);
-        assert_eq!(one.passes_message(), passes);
-        one.hear_founders(founders.to_vec());
-        assert!(one.passes_message());
-    }
-}
-
-#[test]
-fn directories_that_are_applied_later_are_shown_once() {
-    let one = Guarded::start(&MemoryVfs::new(), 1);
-    let founders = [(TWO, DirectoryId(9))];
-    one.process.host.learn_directories(founders).unwrap();
-    for _ in 0..2 {
-        one.tick_after(Duration::from_millis(1));
-    }
-    let said = one.said();
-    assert!(said.len() == 1 && said[0].wants_reply && said[0].founders == founders, "{said:?}");
 }
 
 #[test]
