@@ -244,3 +244,6 @@ fn outcome(
         "no confirmation from {stores}. A store that is cut off and still runs {risk}"
     )))
 }
+
+#[cfg(test)]
+mod tests;

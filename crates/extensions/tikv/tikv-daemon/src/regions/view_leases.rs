@@ -83,6 +83,8 @@ mod tests {
         leases.note_members(at(10), vec![NodeId(1), NodeId(2)]);
         leases.grant(at(10), 3);
         assert_eq!(remaining(12), [0, 3_050]);
+        leases.grant(at(12), 2);
+        assert_eq!(remaining(12), [5_050, 3_050]);
 
         leases.note_members(at(20), vec![NodeId(1)]);
         assert_eq!(remaining(23), [2_050, 2_050]);

@@ -343,3 +343,53 @@ impl StoreCluster for Follower {
         (self.on_open)();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_net::{Lane, StorePacket};
+    use quorate_tasks::SteppedTasks;
+    use quorate_vfs::MemoryVfs;
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct NoPeers;
+
+    impl StorePeers for NoPeers {
+        fn send_packet(&self, _: NodeId, _: Lane, _: StorePacket) -> bool {
+            false
+        }
+
+        fn meet_stores(&self, _: &BTreeMap<NodeId, String>) {}
+
+        fn meet_members(&self, _: &BTreeMap<NodeId, String>) {}
+    }
+
+    #[test]
+    fn store_confirms_only_with_a_view_that_has_the_change() {
+        let ports = Ports {
+            runtime: SteppedTasks::default().runtime(Arc::default(), 0, 1),
+            data_vfs: Arc::new(MemoryVfs::new()),
+            volumes: Arc::new(MemoryVfs::new()),
+            dialers: <_>::default(),
+            stores: Arc::new(NoPeers),
+            on_failure: Arc::new(drop),
+        };
+        let follower = Follower::new(ports, Vec::new(), None, StoreQuestion::default(), || ());
+        let awaited = AccessVersion { revision: 5, is_enabled: true };
+        assert!(!follower.confirm(awaited));
+        for (auth_revision, is_auth_off, confirms) in [
+            (4, false, false),
+            (5, true, false),
+            (5, false, true),
+            (6, true, true),
+            // A member of an earlier release sends no revision.
+            (0, true, false),
+            (0, false, true),
+        ] {
+            let view = ClusterView { auth_revision, is_auth_off, ..ClusterView::default() };
+            *follower.view.write() = Some((Arc::new(view), Moment::default()));
+            assert_eq!(follower.confirm(awaited), confirms, "{auth_revision}, off: {is_auth_off}");
+        }
+    }
+}
