@@ -28,6 +28,15 @@ fn generations_of_a_release_are_continued() {
 }
 
 #[test]
+fn accountable_members_agree_on_the_records_of_their_directories() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "accountable");
+    fixture.expect("log print m0 --json", "memberDirectories");
+    fixture.start_all();
+    fixture.assert_keys(&["m0", "m1", "m2"]);
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
 fn log_with_padded_batches_and_leader_times_is_replayed() {
     let mut fixture = ModeFixture::unpack(RELEASE_0_6_0, "padded");
     let log = fs::read(fixture.path("m0/member/quorate/wal/0000000000000001.wal")).unwrap();
