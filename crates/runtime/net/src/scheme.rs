@@ -44,3 +44,30 @@ pub(crate) fn is_hang_up(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     [UnexpectedEof, ConnectionReset, BrokenPipe].contains(&error.kind())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind::{ConnectionReset, InvalidData, TimedOut, UnexpectedEof};
+
+    use super::*;
+
+    #[test]
+    fn refused_certificate_or_timeout_never_leads_to_plain_text() {
+        for (kind, is_plain) in [
+            (UnexpectedEof, true),
+            (ConnectionReset, true),
+            (InvalidData, false),
+            (TimedOut, false),
+        ] {
+            let attempt = |security| if security == Tls { Err(kind.into()) } else { Ok(()) };
+            let dialled = dial_by_scheme("a:1", true, Tls, attempt, |error, _| is_hang_up(error));
+            assert_eq!(dialled.is_ok(), is_plain, "{kind}");
+        }
+    }
+
+    #[test]
+    fn only_an_https_peer_needs_tls_files() {
+        assert!(check_scheme("https://a:1", false).is_err());
+        assert!(check_scheme("https://a:1", true).is_ok() && check_scheme("a:1", false).is_ok());
+    }
+}

@@ -234,6 +234,49 @@ fn overfull_site_takes_only_changes_that_halve_their_keys() {
 }
 
 #[test]
+fn overfull_site_takes_a_page_that_halves_all_its_keys_together() {
+    let mut cache = Cache::new();
+    (0..15).for_each(|number| cache.parent.change(write(number, 1), 1).unwrap());
+    (0..15).for_each(|_| cache.site.sync(&mut cache.parent, 1));
+    // Without a feed, the parent loads the cache again, in one page.
+    cache.parent.limits.feed_bytes = 0;
+    cache.parent.limits.batch_bytes = 1 << 20;
+    for number in 0..15 {
+        cache.parent.change(KeyWrite::put(write(number, 1).key, "2"), 1).unwrap();
+    }
+    cache.run();
+    assert_eq!(cache.site.get(b"c/14").unwrap(), "2");
+}
+
+#[test]
+fn overfull_site_takes_a_page_of_a_grant_only_if_that_halves_its_keys() {
+    for (value_bytes, is_taken) in [(14, true), (15, false)] {
+        let mut cache = Cache::new();
+        cache.site.change(KeyWrite::put("p/00", vec![1; 64]), 1).unwrap();
+        cache.site.history_bytes = 1_500;
+        cache.parent.apply(1, grant("d/", "a", 0));
+        let request = site::request(&cache.site, 1, true, 0).unwrap();
+        let mut reply = cache.parent.serve(&request, 1, 0);
+        reply.offers.retain(|offer| offer.prefix == "d/");
+        reply.offers[0].page.as_mut().unwrap().pairs =
+            vec![KeyWrite::put("p/00", vec![2; value_bytes])];
+        let quota = cache.quota();
+        cache.room.admit(&cache.site, &request, &mut reply, quota, 0);
+        assert_eq!(reply.offers[0].page.is_some(), is_taken);
+    }
+}
+
+#[test]
+fn site_compacts_the_keys_of_a_cache_that_is_gone() {
+    let mut cache = Cache::new();
+    (0..10).for_each(|number| cache.change(write(number, 1)));
+    cache.room.note_compaction();
+    cache.parent.apply(1, SiteChange::Unshare(about("c/", "a")));
+    cache.run();
+    assert_eq!(cache.quota().used_bytes, 0);
+}
+
+#[test]
 fn halving_change_does_not_take_a_site_past_seven_eighths() {
     let mut cache = Cache::new();
     (0..3).for_each(|number| cache.change(write(number, 1)));

@@ -159,7 +159,10 @@ impl ServerConfig {
 
 #[cfg(test)]
 mod tests {
+    use quorate_duties::Features;
+
     use super::*;
+    use crate::ExtensionConfig;
 
     fn total(budget: CacheBudget, engines: usize) -> usize {
         let engine = budget.block_cache + MEMTABLES_PER_ENGINE * budget.memtable;
@@ -224,6 +227,22 @@ mod tests {
         let bounds = |budget| format!("{:?}", node(budget));
         assert_eq!(bounds(CacheBudget::of(2 << 30, 1)), bounds(CacheBudget::UNLIMITED));
         assert_eq!(CacheBudget::of(0, 1).queue, QUEUE_BYTES_MIN);
+    }
+
+    #[test]
+    fn store_of_regions_shares_the_budget() {
+        #[derive(Clone, Debug)]
+        struct Regions;
+
+        impl ExtensionConfig for Regions {
+            fn features(&self) -> Features {
+                Features::default().set(Feature::Regions, true)
+            }
+        }
+
+        let mut config = ServerConfig::default();
+        config.extensions.set(Regions);
+        assert_eq!(total(config.within_memory(512 << 20).cache_budget, 2).div_ceil(1 << 20), 240);
     }
 
     #[test]

@@ -486,6 +486,28 @@ fn claim_deleters_are_read_from_protobuf() {
 }
 
 #[test]
+fn only_an_ended_job_and_the_autoscaler_of_a_stateful_set_delete_claims() {
+    let deletes = |object: Value| ClaimDeleter::of(object.to_string().as_bytes()).is_some();
+    for (condition, is_end) in [("Complete", true), ("Failed", true), ("Suspended", false)] {
+        let job = json!({
+            "apiVersion": "batch/v1",
+            "kind": "Job",
+            "spec": { "ttlSecondsAfterFinished": 0 },
+            "status": { "conditions": [{ "type": condition }] },
+        });
+        assert_eq!(deletes(job), is_end, "{condition}");
+    }
+    for (kind, has_claims) in [("StatefulSet", true), ("Deployment", false)] {
+        let autoscaler = json!({
+            "apiVersion": "autoscaling/v2",
+            "kind": "HorizontalPodAutoscaler",
+            "spec": { "scaleTargetRef": { "kind": kind, "name": "db" }, "maxReplicas": 1 },
+        });
+        assert_eq!(deletes(autoscaler), has_claims, "{kind}");
+    }
+}
+
+#[test]
 fn dropped_field_of_protobuf_is_named_and_confirmed() {
     let fields =
         br#"{"f:spec":{"f:containers":{"k:{\"name\":\"a\"}":{"f:gated":{}}}},"f:status":{}}"#;

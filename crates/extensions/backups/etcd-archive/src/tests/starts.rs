@@ -1,5 +1,6 @@
 //! Twins of a member, and the timeline that they split.
 
+use prost::Message as _;
 use quorate_archive_target::{Directory, Target, list_all};
 
 use super::timelines::{bootstrapped, history, ledger};
@@ -10,6 +11,13 @@ use crate::{
 
 fn start(member: u64, serial: u64, nonce: u64, overlap: u64) -> MemberStart {
     MemberStart { member, serial, nonce, overlap, earlier: Vec::new() }
+}
+
+#[test]
+fn reply_of_an_earlier_release_tells_no_start() {
+    let own = start(1, 5, 7, 1);
+    assert_eq!(MemberStart::from_reply(&own.encode_to_vec()), Some(own));
+    assert_eq!(MemberStart::from_reply(&[]), None);
 }
 
 #[test]
