@@ -124,14 +124,18 @@ impl Writer<'_> {
     fn hand_over_to_old_steps(&mut self, mark: &str) {
         self.heading("If all hosts stay at release 0.5.0, take the steps that it can run.");
         let at = &self.at;
-        let is_old =
-            |host: &Host| format!("[ \"$({at}/on {} --old-release)\" = 0.5.0 ]", host.name);
+        // `set -e` does not apply in a condition, and a host that fails has not told its release.
+        let is_old = |host: &Host| {
+            let asked = format!("release=$({at}/on {} --old-release) || exit", host.name);
+            format!("{{ {asked}; [ \"$release\" = 0.5.0 ]; }}")
+        };
         let are_old = self.hosts().iter().map(is_old).collect::<Vec<_>>().join(" && ");
         self.lines.extend([
             format!("if grep -qsw {mark} {at}/{RESTORE} && {are_old}; then"),
             format!(
                 "  echo 'warning: the hosts stay at release 0.5.0, so each restores by itself, at \
-                 feature level {OLD_FEATURE_LEVEL}. Keep clients away until the steps end' >&2"
+                 feature level {OLD_FEATURE_LEVEL}, even if the backups are of a higher one. Keep \
+                 clients away until the steps end' >&2"
             ),
             format!("  exec sh {at}/{OLD_STEPS}"),
             "fi".to_owned(),

@@ -76,19 +76,29 @@ fn steps_restore_each_host_at_level_7_if_all_stay_at_the_old_release() {
     assert!(!script("--feature-level=8").contains(OLD_STEPS));
     // A function stands for `on`, and ends the usual steps at their first call.
     let steps = script("").replace(&format!("{}/on ", prod.path.display()), "on ");
-    let on = r#"on() { [ "$2" = --old-release ] || exit 3; [ "$1" = "$NEW" ] || echo 0.5.0; }"#;
+    let on = r#"on() {
+        [ "$2" = --old-release ] || exit 3
+        [ "down $1" != "$HOST" ] || return 255
+        [ "new $1" = "$HOST" ] || echo 0.5.0
+    }"#;
     let old_steps = prod.read(OLD_STEPS);
     assert_has(&old_steps, "on b --restore /mnt/b $point --feature-level 7 --check-repository");
     assert!(!old_steps.contains(OLD_STEPS), "{old_steps}");
     fs::write(prod.path.join(OLD_STEPS), "exit 4").unwrap();
-    for (mark, new_host, status) in
-        [("M", "", 4), ("M restored", "", 4), ("M", "a", 3), ("M", "b", 3), ("N", "", 1)]
-    {
+    for (mark, host, status) in [
+        ("M", "", 4),
+        ("M restored", "", 4),
+        ("M", "new a", 3),
+        ("M", "new b", 3),
+        ("M", "down a", 255),
+        ("M", "down b", 255),
+        ("N", "", 1),
+    ] {
         fs::write(prod.path.join(RESTORE), mark).unwrap();
         let mut shell = Command::new("sh");
-        shell.arg("-c").arg(format!("{on}\n{steps}")).env("NEW", new_host);
+        shell.arg("-c").arg(format!("{on}\n{steps}")).env("HOST", host);
         let output = shell.output().unwrap();
-        assert_eq!(output.status.code(), Some(status), "{mark} {new_host}: {output:?}");
+        assert_eq!(output.status.code(), Some(status), "{mark} {host}: {output:?}");
         assert_eq!(String::from_utf8(output.stderr).unwrap().contains("warning: "), status == 4);
     }
 }
