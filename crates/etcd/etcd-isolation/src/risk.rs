@@ -52,8 +52,8 @@ impl Kind {
             Self::LevelTooLow => (
                 &codes::TENANT_LIMITS_DORMANT,
                 "The data has quotas, rates or a setting of tenants that this cluster does not obey",
-                "Upgrade all members, and run `quorate ctl upgrade finalize`. With --consensus bft, \
-                 restore into a cluster that runs Raft.",
+                "Upgrade all members, and run `quorate ctl upgrade finalize LEVEL`. With \
+                 --consensus bft, restore into a cluster that runs Raft.",
             ),
             Self::AuthOff => (
                 &codes::TENANT_LIMITS_DORMANT,

@@ -67,7 +67,7 @@ crate::finding_codes! {
 
     UPGRADE_UNFINISHED = "upgrade-unfinished",
         "The cluster's feature level is below this release's, so newer features are off and a rollback is still possible.",
-        "When all members run this release and you will not go back, run `quorate ctl upgrade finalize`.";
+        "When all members run this release and you will not go back, run `quorate ctl upgrade finalize LEVEL`.";
 
     COMPACTION_FAILING = "compaction-failing",
         "Automatic compaction has no effect, so the history grows.",

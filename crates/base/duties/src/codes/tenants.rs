@@ -3,7 +3,7 @@
 crate::finding_codes! {
     TENANT_LIMITS_DORMANT = "tenant-limits-dormant",
         "The cluster has quotas or rates that are not in force. The feature level is below 7, the cluster runs with --consensus bft, authentication is off, or TiKV's API does not enforce roles.",
-        "Depending on the cause, run `quorate ctl upgrade finalize`, `quorate ctl auth enable` or `quorate ctl settings set tikv-auth on`. With --consensus bft, restore into a cluster that runs Raft.";
+        "Depending on the cause, run `quorate ctl upgrade finalize LEVEL`, `quorate ctl auth enable` or `quorate ctl settings set tikv-auth on`. With --consensus bft, restore into a cluster that runs Raft.";
 
     TENANT_KEYS_SHARED = "tenant-keys-shared",
         "A user's grant reaches keys that another user writes, as the prefix /t1 reaches /t10.",

@@ -7,5 +7,5 @@ quorate_duties::finding_codes! {
 
     MODE_NOT_FIXED = "mode-not-fixed",
         "The members run --consensus accountable, but the cluster has not recorded that mode, so writes are not attested.",
-        "Start every member, or remove the absent ones: the mode is recorded once all have connected. It also needs feature level 4: see `quorate ctl upgrade status`, and run `quorate ctl upgrade finalize`.";
+        "Start every member, or remove the absent ones: the mode is recorded once all have connected. It also needs feature level 4: see `quorate ctl upgrade status`, and run `quorate ctl upgrade finalize LEVEL`.";
 }

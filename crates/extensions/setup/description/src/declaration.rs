@@ -118,8 +118,9 @@ pub enum Refusal {
     /// The declaration has tenants, and the cluster cannot enforce them.
     #[error(
         "`tenants` and `tikv-auth` need feature level {FEATURE_LEVEL_TENANTS}, which --consensus \
-         bft does not have. Upgrade all members and run `quorate ctl upgrade finalize`, or restore \
-         without --feature-level; or take those keys out of cluster.yaml, and run `quorate init`"
+         bft does not have. Upgrade all members and run `quorate ctl upgrade finalize LEVEL`, or \
+         restore without --feature-level; or take those keys out of cluster.yaml, and run \
+         `quorate init`"
     )]
     LevelTooLow,
     /// A described quota overlaps one that the operator has set.

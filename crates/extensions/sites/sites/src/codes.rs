@@ -13,8 +13,8 @@ quorate_duties::finding_codes! {
     SITE_HEALTH_UNKNOWN = "site-health-unknown",
         "The parent hears a site, but has no report of its findings. A site of release 0.5.0 \
          sends none, and a parent below feature level 8 stores none.",
-        "Upgrade the site, and run `quorate ctl upgrade finalize` at the parent. Until then, run \
-         `quorate ctl doctor` at the site.";
+        "Upgrade the site, and run `quorate ctl upgrade finalize LEVEL` at the parent. Until \
+         then, run `quorate ctl doctor` at the site.";
 
     SITE_CERTIFICATE = "site-certificate",
         "A site and its parent do not accept each other's certificates, so the uplink is down.",

@@ -146,7 +146,7 @@ impl Accounting {
         if !self.handle.reader().feature_level().is_ok_and(|it| it >= FEATURE_LEVEL_RECOVERY) {
             return Err(Status::failed_precondition(
                 "certified commits need feature level 5: upgrade all members, and run \
-                 `quorate ctl upgrade finalize`",
+                 `quorate ctl upgrade finalize LEVEL`",
             ));
         }
         self.wait(state, NOT_FIXED, |it| it.registry.is_some())?;

@@ -546,7 +546,7 @@ impl<'a> Writer<'a> {
         if self.mode() == Mode::Tikv && access.limits.is_none() {
             self.warn(&format!(
                 "At this feature level, {name}'s certificate still opens TiKV's API: first run \
-                 `quorate ctl upgrade finalize`, or replace the CA."
+                 `quorate ctl upgrade finalize LEVEL`, or replace the CA."
             ));
         }
     }
