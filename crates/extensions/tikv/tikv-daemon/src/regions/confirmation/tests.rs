@@ -235,6 +235,21 @@ fn member_reports_the_lease_of_each_view_that_it_has_sent() {
 }
 
 #[test]
+fn member_that_is_cut_off_reports_no_leases() {
+    let World { mut cluster, leader, .. } = World::new();
+    let follower = (leader + 1) % 3;
+    cluster.cut.insert(follower);
+    let clock = Arc::new(AtomicU64::new(0));
+    let runtime = SteppedTasks::default().runtime(Arc::clone(&clock), 0, 1);
+    let admission = StoreAdmission::new(&runtime, cluster.handle(follower), None, None);
+    let question = StoreQuestion { wants_leases: true, ..StoreQuestion::default() }.encode_to_vec();
+    let answer =
+        cluster.wait_while(admission.answer(&question), |_| _ = clock.fetch_add(MS, SeqCst));
+    let answer = StoreAnswerFrame::decode(answer.as_slice()).unwrap().answer;
+    assert!(matches!(answer, Some(StoreAnswer::Later(_))), "{answer:?}");
+}
+
+#[test]
 fn removed_member_may_have_given_a_whole_lease() {
     let mut world = World::new();
     world.has_lost_member = true;
