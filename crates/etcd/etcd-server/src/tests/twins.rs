@@ -29,6 +29,7 @@ fn founders_are_recorded_before_a_client_is_served() {
     }
     assert!(cluster.handle(leader).serves());
     assert_eq!(recorded(&cluster, leader), 3);
+    assert!(crate::directories::due_for_founders(&cluster.handle(leader).0).is_none());
 }
 
 #[test]

@@ -124,18 +124,22 @@ fn records_that_will_be_ignored_part_no_honest_members() {
     let mut cluster = without_records(3);
     let leader = cluster.leader();
     let member = cluster.handle(leader).membership().me.0;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
     // One follower applies neither record, and the other only the first.
-    for (hung, directory) in [((leader + 1) % 3, 1), ((leader + 2) % 3, 2)] {
+    for (hung, directory) in followers.into_iter().zip(1..) {
+        // Longer than the time between two checkpoints.
+        cluster.pass_ms(11_000);
         cluster.hung.insert(hung);
         let members = vec![MemberDirectory { member, directory }];
-        let reply =
-            cluster.propose(leader, &Command::MemberDirectories(MemberDirectories { members }));
-        assert!(is_ignored(&reply), "{reply:?}");
+        let command = Command::MemberDirectories(MemberDirectories { members });
+        assert!(is_ignored(&cluster.propose(leader, &command)));
         cluster.pass_ms(300);
-        // A start reads the first record that is not applied.
-        cluster.crash(hung);
-        cluster.shake_hands();
     }
+    // A start reads the first record behind its checkpoint.
+    for follower in followers {
+        cluster.crash(follower);
+    }
+    cluster.shake_hands();
     cluster.pass_ms(1_000);
     assert!((0..3).all(|number| cluster.foreign_peers(number).is_empty()));
 }
