@@ -139,9 +139,12 @@ fn records_that_will_be_ignored_part_no_honest_members() {
     for follower in followers {
         cluster.crash(follower);
     }
-    cluster.shake_hands();
-    cluster.pass_ms(1_000);
-    assert!((0..3).all(|number| cluster.foreign_peers(number).is_empty()));
+    // They compare their records before their first tick.
+    cluster.handle(followers[0]).peer_connected(cluster.handle(followers[1]).membership().me);
+    for _ in 0..1_000 {
+        cluster.step();
+        assert!((0..3).all(|number| cluster.foreign_peers(number).is_empty()));
+    }
 }
 
 #[test]
