@@ -134,7 +134,7 @@ impl World {
         for ms in 0..BEGIN_MS {
             tasks.step();
             if let Ok(outcome) = replies.try_recv() {
-                return (ms, outcome.err().map(|it| it.to_string()).unwrap_or_default());
+                return (ms, outcome.err().map_or_default(|it| it.to_string()));
             }
             clock.fetch_add(MS, SeqCst);
         }

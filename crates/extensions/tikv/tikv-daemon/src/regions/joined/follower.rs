@@ -387,7 +387,7 @@ mod tests {
             (0, true, false),
             (0, false, true),
         ] {
-            let view = ClusterView { auth_revision, is_auth_off, ..ClusterView::default() };
+            let view = ClusterView { is_auth_off, auth_revision, ..ClusterView::default() };
             *follower.view.write() = Some((Arc::new(view), Moment::default()));
             assert_eq!(follower.confirm(awaited), confirms, "{auth_revision}, off: {is_auth_off}");
         }
