@@ -461,7 +461,7 @@ impl Core {
             Message::Reports(ticket, reports) => {
                 self.take_reports(&mut state(), from, ticket, &reports, now);
             }
-            Message::ReportsTaken(ticket) => state().reports_taken(from, ticket),
+            Message::ReportsTaken(ticket) => state().reports_taken(from, ticket, now),
             Message::Call(ticket, call) => self.serve(from, ticket, call),
             Message::Return(ticket, outcome) => self.end_call(ticket, outcome),
             Message::Hurry(region) => self.store().ok()?.hurry(region),

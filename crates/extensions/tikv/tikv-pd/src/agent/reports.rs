@@ -4,6 +4,10 @@
 //! that have changed, then of those that a new receiver has not seen. The regions of a lost piece
 //! count as changed again, so a gap costs no full resync. Nothing is sent while nothing changes.
 //!
+//! The wait for an acknowledgement and the size of a piece follow the round trip, as in TCP. With a
+//! fixed wait, stores that are too busy to answer in time would repeat their pieces, and so stay
+//! too busy. And a store handles a piece in one round, for which its elections and timestamps wait.
+//!
 //! The regions of a split change in one round, and so share a piece unless it is full. Removals
 //! need no report: a newer descriptor shows them.
 
@@ -23,12 +27,18 @@ use super::{
     peers::Peer,
 };
 
-/// The most replicas that one piece reports.
+/// The bounds of the number of replicas that fill a piece.
+const REPORTS_PER_PIECE_MIN: usize = 64;
 const REPORTS_PER_PIECE_MAX: usize = 1_024;
 /// A piece ends with the report that takes its keys over this size.
 const PIECE_KEY_BYTES_MAX: usize = 1 << 20;
-/// The time that a piece waits for its acknowledgement.
-const RESEND_DELAY: Duration = Duration::from_millis(300);
+/// The shortest and the longest time that a piece waits for its acknowledgement.
+const RESEND_DELAY_MIN: Duration = Duration::from_millis(300);
+const RESEND_DELAY_MAX: Duration = Duration::from_secs(10);
+/// A piece waits for this many of the last round trip, or of the wait that a lost piece had.
+const RESEND_DELAY_FACTOR: u32 = 2;
+/// Pieces halve if one takes this much longer than the quickest did, and otherwise they double.
+const QUEUEING_MAX: Duration = Duration::from_millis(150);
 
 /// The reports that one receiver has yet to get.
 pub(super) struct Feed {
@@ -36,23 +46,48 @@ pub(super) struct Feed {
     /// The regions after this one have never been sent.
     resync_after: Option<RegionId>,
     in_flight: Option<Piece>,
+    resend_delay: Duration,
+    reports_max: usize,
+    /// The shortest round trip so far.
+    quickest: Option<Duration>,
 }
 
 struct Piece {
     ticket: Ticket,
     regions: Vec<RegionId>,
-    resend_at: Duration,
+    sent_at: Duration,
 }
 
 impl Feed {
     pub(super) fn new() -> Self {
-        Self { changed: BTreeSet::new(), resync_after: Some(RegionId(0)), in_flight: None }
+        Self {
+            changed: BTreeSet::new(),
+            resync_after: Some(RegionId(0)),
+            in_flight: None,
+            resend_delay: RESEND_DELAY_MIN,
+            reports_max: REPORTS_PER_PIECE_MIN,
+            quickest: None,
+        }
+    }
+
+    fn note_round_trip(&mut self, round_trip: Duration) {
+        self.quickest = Some(self.quickest.unwrap_or(round_trip).min(round_trip));
+        self.note_wait(round_trip);
+    }
+
+    /// Adapts to the wait for the last piece, whether it was acknowledged or not.
+    fn note_wait(&mut self, waited: Duration) {
+        let delay = waited * RESEND_DELAY_FACTOR;
+        self.resend_delay = delay.clamp(RESEND_DELAY_MIN, RESEND_DELAY_MAX);
+        let is_quick = self.quickest.is_some_and(|quickest| waited < quickest + QUEUEING_MAX);
+        let reports = if is_quick { self.reports_max * 2 } else { self.reports_max / 2 };
+        self.reports_max = reports.clamp(REPORTS_PER_PIECE_MIN, REPORTS_PER_PIECE_MAX);
     }
 
     fn next_piece(&mut self, local: &BTreeMap<RegionId, RegionStatus>) -> Vec<RegionReport> {
         let mut reports = Vec::new();
         let mut bytes = 0;
-        while reports.len() < REPORTS_PER_PIECE_MAX
+        while reports.len() < self.reports_max
             && bytes < PIECE_KEY_BYTES_MAX
             && let Some(region) = self.changed.pop_first().or_else(|| self.next_unsent(local))
         {
@@ -95,9 +130,11 @@ impl State {
         }
     }
 
-    pub(super) fn reports_taken(&mut self, by: StoreId, ticket: Ticket) {
-        if let Some(peer) = self.peers.others.get_mut(&by) {
-            peer.feed.in_flight.take_if(|piece| piece.ticket == ticket);
+    pub(super) fn reports_taken(&mut self, by: StoreId, ticket: Ticket, now: Duration) {
+        if let Some(Peer { feed, .. }) = self.peers.others.get_mut(&by)
+            && let Some(piece) = feed.in_flight.take_if(|piece| piece.ticket == ticket)
+        {
+            feed.note_round_trip(now.saturating_sub(piece.sent_at));
         }
     }
 }
@@ -127,7 +164,9 @@ impl Core {
         let State { peers, local, last_ticket, .. } = state;
         for (store, peer) in peers.others.iter_mut().filter(|(_, peer)| peer.condition.is_up) {
             let feed = &mut peer.feed;
-            if let Some(lost) = feed.in_flight.take_if(|piece| piece.resend_at <= now) {
+            let delay = feed.resend_delay;
+            if let Some(lost) = feed.in_flight.take_if(|piece| piece.sent_at + delay <= now) {
+                feed.note_wait(delay);
                 feed.changed.extend(lost.regions);
             }
             let reports = if feed.in_flight.is_none() { feed.next_piece(local) } else { continue };
@@ -135,8 +174,7 @@ impl Core {
                 last_ticket.sequence += 1;
                 let regions = reports.iter().map(|report| report.descriptor.id).collect();
                 let ticket = *last_ticket;
-                let resend_at = now + RESEND_DELAY;
-                feed.in_flight = Some(Piece { ticket, regions, resend_at });
+                feed.in_flight = Some(Piece { ticket, regions, sent_at: now });
                 self.send(*store, Message::Reports(ticket, reports));
             }
         }
@@ -175,5 +213,37 @@ impl Core {
         {
             store.learn((*entry.descriptor).clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The delay in milliseconds and the size of a piece, after these round trips.
+    fn after(feed: &mut Feed, round_trips_ms: &[u64]) -> (u128, usize) {
+        for ms in round_trips_ms {
+            feed.note_round_trip(Duration::from_millis(*ms));
+        }
+        (feed.resend_delay.as_millis(), feed.reports_max)
+    }
+
+    #[test]
+    fn feed_follows_the_last_round_trips_within_its_bounds() {
+        let feed = &mut Feed::new();
+        assert_eq!(after(feed, &[1]), (300, 128));
+        assert_eq!(after(feed, &[150; 9]), (300, 1_024));
+        assert_eq!(after(feed, &[151]), (302, 512));
+        assert_eq!(after(feed, &[60_000; 9]), (10_000, 64));
+    }
+
+    #[test]
+    fn distance_alone_does_not_shrink_the_pieces_but_a_loss_does() {
+        let feed = &mut Feed::new();
+        feed.note_wait(RESEND_DELAY_MIN);
+        assert_eq!(after(feed, &[]), (600, 64));
+        assert_eq!(after(feed, &[400; 4]), (800, 1_024));
+        feed.note_wait(feed.resend_delay);
+        assert_eq!(after(feed, &[]), (1_600, 512));
     }
 }

@@ -147,6 +147,22 @@ fn store_without_replicas_learns_many_regions_and_then_traffic_rests() {
 }
 
 #[test]
+fn reports_arrive_and_then_rest_however_late_they_are_acknowledged() {
+    for (seed, latency_ms) in (0..).zip([200, 700, 1_200]) {
+        let mut cluster = Cluster::new(1, seed);
+        let keys: Vec<Bytes> = (0..1_100).map(|at| boundary(&format!("k{at:04}"))).collect();
+        cluster.run(cluster.core(1).split(&keys)).unwrap();
+        cluster.latency = Duration::from_millis(latency_ms);
+        cluster.start(2);
+        cluster.pass(60);
+        assert_eq!(cluster.table(2).map(|it| it.len()), Some(1_102), "{latency_ms} ms");
+        let before = cluster.traffic;
+        cluster.pass(2);
+        assert!(cluster.traffic - before < 4_000, "{latency_ms} ms: {}", cluster.traffic - before);
+    }
+}
+
+#[test]
 fn scheduler_fills_new_stores_and_replaces_a_removed_one() {
     let mut cluster = Cluster::with(1, 6, |_| {});
     let is_on = |cluster: &Cluster, ids: [u32; 3]| {

@@ -127,8 +127,12 @@ pub(super) struct Cluster {
     pub(super) cut_off: BTreeSet<u32>,
     /// The share of packets that are lost or delayed, in percent.
     pub(super) loss: u8,
+    /// The time for which every packet is under way.
+    pub(super) latency: Duration,
     /// The bytes of all packets so far.
     pub(super) traffic: usize,
+    /// The packets that are under way, with the times of their arrivals.
+    under_way: Vec<(Duration, (u32, StoreId, Bytes))>,
     delayed: Vec<(u32, StoreId, Bytes)>,
     disks: BTreeMap<u32, Arc<MemoryVfs>>,
     initial_regions: Vec<RegionDescriptor>,
@@ -154,7 +158,9 @@ impl Cluster {
             running: BTreeMap::new(),
             cut_off: BTreeSet::new(),
             loss: 0,
+            latency: Duration::ZERO,
             traffic: 0,
+            under_way: Vec::new(),
             delayed: Vec::new(),
             disks: BTreeMap::new(),
             initial_regions: RegionDescriptor::bootstrap(&initial_stores, &[boundary("m")]),
@@ -250,7 +256,6 @@ impl Cluster {
     pub(super) fn step(&mut self) {
         let is_tick = self.time_ms.fetch_add(STEP_MS, Relaxed).is_multiple_of(25);
         let now = self.now();
-        let mut packets = Vec::new();
         for (id, Process { store, agent, ports, opened_at }) in &mut self.running {
             if is_tick {
                 agent.tick();
@@ -263,8 +268,11 @@ impl Cluster {
             for job in jobs {
                 job();
             }
-            packets.extend(ports.packets.lock().drain(..).map(|(to, packet)| (*id, to, packet)));
+            let sent = |(to, packet)| (now + self.latency, (*id, to, packet));
+            self.under_way.extend(ports.packets.lock().drain(..).map(sent));
         }
+        let arrived = self.under_way.extract_if(.., |(arrival, _)| *arrival <= now);
+        let mut packets: Vec<_> = arrived.map(|(_, packet)| packet).collect();
         packets.extend(self.delayed.extract_if(.., |_| self.random.u8(..100) == 0));
         for (from, to, packet) in packets {
             self.traffic += packet.len();
