@@ -153,7 +153,10 @@ fn reports_arrive_and_then_rest_however_late_they_are_acknowledged() {
         let keys: Vec<Bytes> = (0..1_100).map(|at| boundary(&format!("k{at:04}"))).collect();
         cluster.run(cluster.core(1).split(&keys)).unwrap();
         cluster.latency = Duration::from_millis(latency_ms);
+        let before = cluster.traffic;
         cluster.start(2);
+        cluster.until("the first piece", |it| it.traffic - before > 2_000);
+        assert!(cluster.traffic - before < 10_000, "it is small: {}", cluster.traffic - before);
         cluster.pass(60);
         assert_eq!(cluster.table(2).map(|it| it.len()), Some(1_102), "{latency_ms} ms");
         let before = cluster.traffic;
