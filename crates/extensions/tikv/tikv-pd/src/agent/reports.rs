@@ -48,7 +48,7 @@ pub(super) struct Feed {
     in_flight: Option<Piece>,
     resend_delay: Duration,
     reports_max: usize,
-    /// The shortest round trip so far.
+    /// The shortest round trip since there was last nothing to report.
     quickest: Option<Duration>,
 }
 
@@ -170,7 +170,10 @@ impl Core {
                 feed.changed.extend(lost.regions);
             }
             let reports = if feed.in_flight.is_none() { feed.next_piece(local) } else { continue };
-            if !reports.is_empty() {
+            if reports.is_empty() {
+                // The link may be another by the next burst.
+                feed.quickest = None;
+            } else {
                 last_ticket.sequence += 1;
                 let regions = reports.iter().map(|report| report.descriptor.id).collect();
                 let ticket = *last_ticket;

@@ -166,6 +166,19 @@ fn reports_arrive_and_then_rest_however_late_they_are_acknowledged() {
 }
 
 #[test]
+fn link_that_has_become_slower_still_carries_large_pieces() {
+    let mut cluster = Cluster::new(1, 5);
+    cluster.start(2);
+    cluster.pass(2);
+    cluster.latency = Duration::from_millis(100);
+    let keys: Vec<Bytes> = (0..1_100).map(|at| boundary(&format!("k{at:04}"))).collect();
+    cluster.run(cluster.core(1).split(&keys)).unwrap();
+    // The smallest pieces would take 18 round trips.
+    cluster.pass(2);
+    assert_eq!(cluster.table(2).map(|it| it.len()), Some(1_102));
+}
+
+#[test]
 fn scheduler_fills_new_stores_and_replaces_a_removed_one() {
     let mut cluster = Cluster::with(1, 6, |_| {});
     let is_on = |cluster: &Cluster, ids: [u32; 3]| {
