@@ -1,5 +1,6 @@
 //! `ctl history`, `du` and `get --at` on a real cluster.
 
+use quorate_etcd_kv::COMMAND_VERSION;
 use quorate_test_support::wait_until;
 use rustix::process::Signal;
 
@@ -23,6 +24,11 @@ fn history_says_who_and_when_and_obeys_permissions() {
     let (_members, endpoint) =
         cluster(home.path(), &["a", "b", "c"], |_| "--bcrypt-cost=4".to_owned());
     let run = |line: &str| ctl(&endpoint, &line.split(' ').collect::<Vec<_>>());
+    // Two members serve before the third has connected, at a level that records no authors.
+    wait_until("the highest feature level", || {
+        let level = format!("\"FeatureLevel\" : {COMMAND_VERSION}\n");
+        run("upgrade status -w fields").is_ok_and(|fields| fields.contains(&level))
+    });
     ctl_at_last(&endpoint, &["put", "/app/mode", "one"]);
     for line in [
         "user add root:pw",
