@@ -202,7 +202,8 @@
     book/questions#watch-a-prefix-see-the-previous-value-or-run-a-command: watch multiple keys, a range or a directory;
       notification when a key or lease expires; tell create from update events; value of a deleted key in a watch event; event types;
       tell expiry from deletion; execute a script on a change
-    book/questions#cancel-a-watch-or-find-why-it-gets-no-events: stop or close a watch; watch receives nothing; watch timeout
+    book/questions#cancel-a-watch-or-find-why-it-gets-no-events: stop or close a watch; watch receives nothing; watch not working;
+      watch timeout
     book/questions#renew-a-lease-or-change-a-keys-ttl: update a value and keep its lease; remove the ttl or lease from a key;
       multiple leases on a key; revoke a lease; minimum ttl; key does not expire; lease after a restart; keepalive stops
     book/questions#get-the-remaining-ttl-of-a-key: find the lease of a key; lease id format
