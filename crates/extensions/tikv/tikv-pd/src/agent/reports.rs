@@ -221,7 +221,85 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use quorate_raft::Term;
+    use quorate_tikv_region::{RegionDescriptor, ReplicaId};
+
     use super::*;
+    use crate::{PdAgent, PdConfig, StoreInfo, SystemPdClock};
+
+    /// Store 2's replicas of the placement region and of the regions between these boundaries.
+    fn replicas(boundaries: &[Bytes]) -> Vec<RegionStatus> {
+        let status = |descriptor| RegionStatus {
+            descriptor: Arc::new(descriptor),
+            replica: ReplicaId::new(StoreId(2), 1),
+            leader: None,
+            term: Term(1),
+            is_merging: false,
+            size: None,
+            split_key: None,
+        };
+        let regions = RegionDescriptor::bootstrap(&[StoreId(2)].into(), boundaries);
+        regions.into_iter().map(status).collect()
+    }
+
+    /// The agent of store 1, which knows no other store.
+    fn agent() -> Arc<PdAgent> {
+        let store = StoreInfo {
+            id: StoreId(1),
+            member_id: 1,
+            name: String::new(),
+            client_urls: Vec::new(),
+            peer_urls: Vec::new(),
+            labels: Vec::new(),
+            version: String::new(),
+        };
+        PdAgent::new(PdConfig::new(1, store, 100), Arc::new(SystemPdClock))
+    }
+
+    #[test]
+    fn piece_ends_at_its_count_or_with_the_report_that_fills_it() {
+        let first_piece = |boundary_bytes: usize, split_key_bytes: usize| {
+            let [boundary, split_key] =
+                [boundary_bytes, split_key_bytes].map(|bytes| Bytes::from(vec![1; bytes]));
+            let mut all = replicas(&vec![boundary; REPORTS_PER_PIECE_MIN + 2]).split_off(2);
+            for status in &mut all {
+                status.split_key = Some(split_key.clone());
+            }
+            let local = all.into_iter().map(|status| (status.descriptor.id, status)).collect();
+            Feed::new().next_piece(&local).len()
+        };
+        let most = PIECE_KEY_BYTES_MAX;
+        assert_eq!(first_piece(1, 1), REPORTS_PER_PIECE_MIN);
+        assert_eq!(first_piece(most / 16, most / 16), 6);
+        assert_eq!(first_piece(most / 4, most / 2 - 1), 2);
+        assert_eq!(first_piece(most / 4, most / 2), 1);
+    }
+
+    #[test]
+    fn repeated_or_overtaken_piece_and_one_from_before_a_restart_are_dropped() {
+        let core = &agent().core;
+        let state = &mut *core.state.lock();
+        let (from, now) = (StoreId(2), Duration::ZERO);
+        core.heard(state, from, 7, now);
+        let all = replicas(&["a", "b", "c", "d"].map(Bytes::from));
+        let pieces = [(7, 5, true), (7, 5, false), (7, 4, false), (6, 9, false), (7, 6, true)];
+        for (status, (incarnation, sequence, is_taken)) in all[1..].iter().zip(pieces) {
+            let ticket = Ticket { incarnation, sequence };
+            core.take_reports(state, from, ticket, &[report_of(status)], now);
+            assert_eq!(state.table.get(status.descriptor.id).is_some(), is_taken, "{ticket:?}");
+        }
+    }
+
+    #[test]
+    fn stores_of_the_placement_region_are_peers_before_anyone_names_them() {
+        let core = &agent().core;
+        let state = &mut *core.state.lock();
+        core.replica_changed(state, &replicas(&[])[0], Duration::ZERO);
+        assert!(state.peers.others.contains_key(&StoreId(2)));
+    }
 
     /// The delay in milliseconds and the size of a piece, after these round trips.
     fn after(feed: &mut Feed, round_trips_ms: &[u64]) -> (u128, usize) {

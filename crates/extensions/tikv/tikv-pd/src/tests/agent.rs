@@ -232,6 +232,10 @@ fn scheduler_splits_large_regions_merges_empty_ones_and_spreads_leaders() {
             && table[0].region.end >= boundary("m")
             && leaders.clone().max().unwrap() <= leaders.min().unwrap() + 1
     });
+    cluster.until("no merged region is led", |cluster| {
+        let led = cluster.running.values().map(|it| it.agent.led_regions().len());
+        cluster.table(2).is_some_and(|table| table.len() == led.sum::<usize>())
+    });
 }
 
 #[test]
