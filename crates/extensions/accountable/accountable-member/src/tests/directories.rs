@@ -32,14 +32,19 @@ fn rows(cluster: &Cluster) -> usize {
 /// A cluster at feature level 7 whose attributes precede all records, as in a log of release 0.5.0.
 fn without_records(size: usize) -> Cluster {
     let mut cluster = Cluster::new(size, &in_mode(testing::at_level(7)));
-    for handle in (0..size).map(|number| cluster.handle(number)) {
+    serve_without_records(&mut cluster, size);
+    cluster
+}
+
+/// Has the first `count` members publish their attributes before they propose any record.
+fn serve_without_records(cluster: &mut Cluster, count: usize) {
+    for handle in (0..count).map(|number| cluster.handle(number)) {
         let attributes = Some(MemberAttributes::default());
         let info = MemberInfo { id: handle.membership().me.0, attributes, ..MemberInfo::default() };
         Internals(&handle).propose(&Command::MemberInfo(info), drop);
     }
     cluster.leader();
     cluster.pass_ms(1_000);
-    cluster
 }
 
 #[test]
@@ -141,6 +146,28 @@ fn records_that_will_be_ignored_part_no_honest_members() {
     }
     // They compare their records before their first tick.
     cluster.handle(followers[0]).peer_connected(cluster.handle(followers[1]).membership().me);
+    for _ in 0..1_000 {
+        cluster.step();
+        assert!((0..3).all(|number| cluster.foreign_peers(number).is_empty()));
+    }
+}
+
+#[test]
+fn ignored_record_at_a_slow_member_contradicts_no_later_one() {
+    let mut cluster = Cluster::unmet(3, &in_mode(testing::at_level(7)));
+    cluster.cut.insert(2);
+    cluster.introduce(0, 1);
+    // The mode took records when the members started, and only their ticks say otherwise.
+    serve_without_records(&mut cluster, 2);
+    let leader = cluster.leader();
+    cluster.hung.insert(1 - leader);
+    let late = cluster.handle(2).membership().me.0;
+    assert!(is_ignored(&cluster.propose(leader, &record([late]))));
+    cluster.cut.clear();
+    cluster.introduce(leader, 2);
+    let handle = cluster.handle(leader);
+    cluster.wait(handle.raise_level(None, 8)).unwrap();
+    cluster.run_until(|_| Internals(&handle).applied().member_directories().unwrap().len() == 3);
     for _ in 0..1_000 {
         cluster.step();
         assert!((0..3).all(|number| cluster.foreign_peers(number).is_empty()));
