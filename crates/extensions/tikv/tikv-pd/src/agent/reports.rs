@@ -262,8 +262,8 @@ mod tests {
     #[test]
     fn piece_ends_at_its_count_or_with_the_report_that_fills_it() {
         let first_piece = |boundary_bytes: usize, split_key_bytes: usize| {
-            let [boundary, split_key] =
-                [boundary_bytes, split_key_bytes].map(|bytes| Bytes::from(vec![1; bytes]));
+            let boundary = Bytes::from(vec![1; boundary_bytes]);
+            let split_key = Bytes::from(vec![1; split_key_bytes]);
             let mut all = replicas(&vec![boundary; REPORTS_PER_PIECE_MIN + 2]).split_off(2);
             for status in &mut all {
                 status.split_key = Some(split_key.clone());
@@ -282,7 +282,8 @@ mod tests {
     fn repeated_or_overtaken_piece_and_one_from_before_a_restart_are_dropped() {
         let core = &agent().core;
         let state = &mut *core.state.lock();
-        let (from, now) = (StoreId(2), Duration::ZERO);
+        let from = StoreId(2);
+        let now = Duration::ZERO;
         core.heard(state, from, 7, now);
         let all = replicas(&["a", "b", "c", "d"].map(Bytes::from));
         let pieces = [(7, 5, true), (7, 5, false), (7, 4, false), (6, 9, false), (7, 6, true)];
