@@ -3,8 +3,8 @@
 
 usage: fencing.py QUORATE_BINARY [ENDPOINT]
 
-Two processes each deposit 10 under `quorate ctl lock`. The first is stopped between its read and its write until its lease has
-ended, as by a long garbage collection or a suspended virtual machine.
+Two processes each deposit 10 under `quorate ctl lock`. The first is stopped, with its supervisor, between its read and its write
+until its lease has ended, as on a suspended virtual machine.
 """
 import contextlib
 import os
@@ -31,17 +31,20 @@ class Account:
 
 
 # Asks for the balance with its token, and asks for a new one to be written.
-DEPOSIT = 'echo "$QUORATE_FENCING_TOKEN"; read balance; echo "$((balance + 10))"'
+DEPOSIT = 'echo "$QUORATE_FENCING_TOKEN $PPID"; read balance; echo "$((balance + 10))"'
 
 
 @contextlib.contextmanager
 def depositor(ctl, ttl):
-    """A process that has the lock, and its token."""
+    """A process that has the lock, its token, and the id of its supervisor."""
     line = [*ctl, "lock", "account", "--ttl", str(ttl), "--exec", "sh", "-c", DEPOSIT]
     with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, start_new_session=True) as process:
+        token, supervisor = map(int, process.stdout.readline().split())
         try:
-            yield process, int(process.stdout.readline())
+            yield process, token, supervisor
         finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(supervisor, signal.SIGCONT)
             os.killpg(process.pid, signal.SIGCONT)
 
 
@@ -57,11 +60,12 @@ def deposit(account, process, token, balance):
 def loses_money(ctl, checks_tokens):
     print("with fencing" if checks_tokens else "without fencing")
     account = Account(checks_tokens)
-    with depositor(ctl, ttl=3) as (first, old_token):
+    with depositor(ctl, ttl=3) as (first, old_token, supervisor):
         stale = account.read(old_token)
         first.send_signal(signal.SIGSTOP)
+        os.kill(supervisor, signal.SIGSTOP)
         print(f"  token {old_token} reads {stale}, and stands still until its lease ends")
-        with depositor(ctl, ttl=60) as (second, new_token):
+        with depositor(ctl, ttl=60) as (second, new_token, _):
             deposits = deposit(account, second, new_token, account.read(new_token))
         # It writes before its `quorate ctl`, which is still stopped, can end it.
         deposits += deposit(account, first, old_token, stale)
