@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, mpsc},
 };
 
-use quorate_host::Waiter;
+use quorate_host::{GuardedProgram, Waiter};
 use quorate_raft::{Mono, NodeId};
 
 use super::{Process, Roster};
@@ -124,13 +124,19 @@ impl Process {
         let inquire = move || {
             let is_restored = !this.has_initial_id();
             let roster = || link.inquire(&address, None).ok().and_then(|it| Roster::decode(&it));
-            let is_old = !is_restored && roster().is_some_and(|it| this.is_old_cluster(node, &it));
+            let old = (!is_restored).then(roster).flatten();
+            let mut old = old.filter(|it| this.is_old_cluster(node, it));
+            // A second bootstrap has drawn a new directory id, and an old copy has the known one.
+            let directory = this.host.peer_info().directory;
+            if old.take_if(|it| it.knows(this.host.identity.me, directory)).is_some() {
+                this.guard().end_as_seen_later(&this.peer_name(node), None);
+            }
             let others =
                 if is_restored { this.find_restored_otherwise(&*link) } else { Vec::new() };
             let mut seen = this.other_clusters.lock();
             seen.restored_otherwise = others;
             seen.next_inquiry = this.host.clock.now().after(INQUIRY_PAUSE_NS);
-            seen.old_member = is_old.then_some(address);
+            seen.old_member = old.map(|_| address);
         };
         if self.host.jobs.run("inquire", Box::new(inquire)).is_ok() {
             seen.next_inquiry = Mono(u64::MAX);

@@ -27,7 +27,7 @@ pub(crate) struct Roster {
     pub(crate) applied: u64,
     pub(crate) known: Vec<Record>,
     voters: BTreeSet<NodeId>,
-    /// The nodes whose directory ids it has seen.
+    /// The nodes whose directory ids it has seen, and a [`fingerprint`] of each such directory.
     pub(crate) started: BTreeSet<NodeId>,
 }
 
@@ -43,6 +43,11 @@ impl Roster {
                 started: from.list(Decoder::node)?,
             })
         })
+    }
+
+    /// Whether the cluster knows `node` with this very directory.
+    pub(crate) fn knows(&self, node: NodeId, directory: DirectoryId) -> bool {
+        self.started.contains(&fingerprint(node, directory))
     }
 
     /// The identity of a node with an empty directory: it begins with the present voters.
@@ -63,6 +68,14 @@ pub(crate) fn successor(damaged: NodeId, directory: DirectoryId) -> NodeId {
     later_node(SipHasher13::new_with_keys(damaged.0, directory.0).finish(), damaged.is_witness())
 }
 
+/// Lets a directory's owner recognise its id, which must not reach other callers: it proves who the
+/// owner is.
+fn fingerprint(node: NodeId, directory: DirectoryId) -> NodeId {
+    let mut hasher = SipHasher13::new_with_keys(node.0, directory.0);
+    hasher.write(b"fingerprint");
+    NodeId(hasher.finish())
+}
+
 impl Process {
     /// The encoded roster. A `damaged` member, which the transport has no connection with, is
     /// replaced if its directory id proves its identity, and no group needs its files.
@@ -80,7 +93,9 @@ impl Process {
             self.first.propose(&Command::Change(self.seed().into(), change), Scope::Anywhere, None);
         }
         let nodes = known.iter().map(|record| record.node);
-        let started = nodes.filter(|node| self.host.knows_any_directory(*node)).collect();
+        let nodes = nodes.filter(|node| self.host.knows_any_directory(*node));
+        let hashed = |node| self.host.directory_of(node).map(|it| fingerprint(node, it));
+        let started = nodes.flat_map(|node| [Some(node), hashed(node)]).flatten().collect();
         Encoder::collect(|to| {
             to.raw(MAGIC).u64(self.host.identity.cluster_id).u64(self.config.name_hash());
             to.u64(self.first.replica.status.applied()).list(&known, |to, it| it.encode(to));

@@ -116,3 +116,23 @@ async fn copy_from_before_a_member_joined_ends_when_that_member_calls() {
     swap(&dir, &aside);
     assert!(end_of(&cluster.start(1)).await.contains("has seen it in a later state"));
 }
+
+#[tokio::test]
+async fn old_copy_is_not_taken_for_a_second_cluster_by_a_caller_without_evidence() {
+    let cluster = Cluster::new(28570, 1);
+    let dir = cluster.dir(1);
+    let aside = cluster.root.path().join("copy");
+    add(&cluster.start(1), 0..1).await;
+    copy(&dir, &aside);
+    let first = cluster.start(1);
+    first.add_learner(2, cluster.address(2)).await.unwrap();
+    has(&cluster.start(2), 1).await;
+    drop(first);
+    // The caller knows no generation, as if it had never met the first member.
+    fs::remove_file(cluster.dir(2).join("generation")).unwrap();
+    swap(&dir, &aside);
+    let _second = cluster.start(2);
+    let why = end_of(&cluster.start(1)).await;
+    assert!(why.contains("has seen it in a later state"), "{why}");
+    assert!(refusal(cluster.config(1)).contains("is an old copy"));
+}

@@ -192,6 +192,11 @@ impl Host {
         self.admission.knows(member, directory)
     }
 
+    /// The data directory that is known for `member`, from a handshake or from the group.
+    pub fn directory_of(&self, member: NodeId) -> Option<DirectoryId> {
+        self.admission.directory_of(member)
+    }
+
     /// Whether any data directory is known for `member`, from a handshake or from the group.
     pub fn knows_any_directory(&self, member: NodeId) -> bool {
         self.admission.knows_any(member)

@@ -180,6 +180,10 @@ impl PeerAdmission {
         self.roster.lock().knows(member, directory)
     }
 
+    pub(crate) fn directory_of(&self, member: NodeId) -> Option<DirectoryId> {
+        self.roster.lock().directory_of(member)
+    }
+
     pub(crate) fn knows_any(&self, member: NodeId) -> bool {
         self.roster.lock().knows_any(member)
     }

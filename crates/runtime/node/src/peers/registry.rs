@@ -116,6 +116,12 @@ impl PeerRegistry {
         known != [None; 2] && known.into_iter().flatten().all(|known| known == directory)
     }
 
+    /// The directory that is recorded for `member`, from a handshake or from the group.
+    pub fn directory_of(&self, member: NodeId) -> Option<DirectoryId> {
+        let met = self.met.get(&member).map(|peer_info| peer_info.directory);
+        met.or_else(|| self.agreed.get(&member).copied())
+    }
+
     /// Whether any directory is recorded for `member`, from a handshake or from the group.
     pub fn knows_any(&self, member: NodeId) -> bool {
         member == self.me.0 || self.has_met(member) || self.agreed.contains_key(&member)

@@ -387,7 +387,9 @@ impl OldCopyGuard {
         }
     }
 
-    fn end_as_seen_later(&self, peer: &str, address: Option<&str>) {
+    /// Ends this member, because `peer` knows its directory in a later state. `address` is that of
+    /// a peer that this member does not know.
+    pub fn end_as_seen_later(&self, peer: &str, address: Option<&str>) {
         if self.shut(format!("member {peer} has seen it in a later state"), address) {
             self.request_write();
         }
