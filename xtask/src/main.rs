@@ -40,7 +40,6 @@ const USAGE: &str = "Usage: cargo xtask <task>
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply clippy's fixes, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
-  promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
   publish [ARG..]  Run `cargo publish` for the libraries and the crates that they need; try it with --dry-run
   test [NAME...]   Run the tests that need only Rust and a C compiler, or those with one of these words in their name
@@ -105,7 +104,6 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "folders" => folders::show(rest),
         "fix" => cargo::fix().and_then(|()| api::write()),
         "api" => api::write(),
-        "promise" => api::release(),
         "outside" => packages::outside(rest),
         "publish" => packages::publish(rest),
         "test" => test::run(rest),

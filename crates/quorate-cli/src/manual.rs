@@ -134,45 +134,10 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 #[cfg(feature = "default")]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-
-    /// Adds a line for each spelling of each command and flag below `command`, including hidden
-    /// ones.
-    fn spellings(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
-        for flag in command.get_arguments() {
-            let longs =
-                flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default());
-            lines.extend(longs.map(|long| format!("{path} --{long}")));
-            lines.extend(flag.get_short().map(|short| format!("{path} -{short}")));
-            lines.extend(flag.get_env().map(|name| format!("{path} ${}", name.display())));
-        }
-        for below in command.get_subcommands() {
-            lines.extend(below.get_all_aliases().map(|alias| format!("{path} {alias}")));
-            let path = format!("{path} {}", below.get_name());
-            spellings(&path, below, lines);
-            lines.insert(path);
-        }
-    }
 
     #[test]
     fn every_command_is_under_one_heading() {
         assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
-    }
-
-    /// The server's flags are also its variables and the keys of its configuration file.
-    #[test]
-    fn released_commands_and_flags_are_still_there() {
-        let mut offered = BTreeSet::new();
-        spellings("quorate", &grammar(), &mut offered);
-        let released = include_str!("../testdata/released/commands.txt").lines();
-        let gone: Vec<_> = released.filter(|line| !offered.contains(*line)).collect();
-        assert_eq!(gone, [""; 0]);
-        // A release extends the list in this way.
-        if let Some(file) = std::env::var_os("QUORATE_COMMANDS") {
-            fs::write(file, offered.into_iter().map(|line| line + "\n").collect::<String>())
-                .unwrap();
-        }
     }
 }

@@ -87,9 +87,6 @@ mod members;
 #[path = "programs/process.rs"]
 mod process;
 #[cfg(test)]
-#[path = "programs/promises.rs"]
-mod promises;
-#[cfg(test)]
 #[path = "../../extensions/qkd/qkd-daemon/tests/programs/quantum.rs"]
 mod quantum;
 #[cfg(test)]

@@ -100,7 +100,7 @@
 //! although a member accepts one. It sees a field that serde skips only through its effect on
 //! later answers and snapshots, or if [`Workload::read`] shows it.
 
-#![allow(unexpected_cfgs, reason = "only the listing of promised items sets `quorate_api`")]
+#![allow(unexpected_cfgs, reason = "only the listing of public items sets `quorate_api`")]
 
 mod clients;
 mod crash_point;

@@ -75,7 +75,7 @@
 //! | encryption, or another network | `Config::tls` (feature `tls`), [`PeerTransport`] |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
-#![allow(unexpected_cfgs, reason = "only the listing of promised items sets `quorate_api`")]
+#![allow(unexpected_cfgs, reason = "only the listing of public items sets `quorate_api`")]
 
 mod codec;
 mod command;
@@ -99,7 +99,7 @@ mod process;
 mod replica;
 mod replicated;
 mod reserve;
-// The listing of promised items sets `quorate_api`, since rustdoc leaves hidden items out.
+// The listing of public items sets `quorate_api`, since rustdoc leaves hidden items out.
 #[cfg_attr(not(quorate_api), doc(hidden))]
 #[deprecated = "use `Config::open`, or `quorate-testkit` for simulations"]
 pub mod sides;

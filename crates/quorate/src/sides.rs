@@ -3,8 +3,7 @@
 //! [`open`] recovers the directory and returns the member's loops, which the caller runs whenever
 //! they have work. [`Config::start`] gives them threads, sockets and a disk.
 //!
-//! Deprecated, because it exposes internal crates. The items that releases exposed through it stay;
-//! later additions to those crates are not promised.
+//! Deprecated, because it exposes internal crates, which may change in any release.
 
 use std::{fmt, sync::Arc};
 

@@ -1,28 +1,21 @@
 //! The check of the libraries' public API.
 //!
-//! `docs/api` has a listing of each promised library, so that a change shows in a diff, and
-//! `docs/api/released.txt`: the API that releases have offered, which every later commit must still
-//! offer ([`promise`]). Commands, flags, routes and metrics are checked by the tests of the
-//! program.
+//! `docs/api` has a listing of each library, so that a change shows in a diff.
 
-mod promise;
 pub(crate) mod rustdoc;
 
-use std::{collections::BTreeSet, env, fmt::Write as _, fs, path::PathBuf, process::Command};
+use std::{env, fmt::Write as _, fs, path::PathBuf, process::Command};
 
 use anyhow::{Context, Result, bail};
 
 use self::rustdoc::Descriptions;
 use crate::source;
 
-/// The libraries whose public items are promised.
+/// The libraries that users depend on.
 const LIBRARIES: [&str; 4] = ["quorate", "quorate-check", "quorate-raft", "quorate-testkit"];
 
-/// The listing of the released API.
-const RELEASED: &str = "released";
-
-/// Checks that the listings match the current code, and that it offers the whole released API. Only
-/// the oldest supported compiler is used, since each version has its own output format.
+/// Checks that the listings match the current code. Only the oldest supported compiler is used,
+/// since each version has its own output format.
 pub(crate) fn check() -> Result<()> {
     if !is_oldest_compiler()? {
         println!("  left out: only the compiler that Cargo.toml names as rust-version checks this");
@@ -43,9 +36,6 @@ pub(crate) fn check() -> Result<()> {
     if !problems.is_empty() {
         writeln!(problems, "the public API differs from docs/api; `cargo xtask fix` writes it")?;
     }
-    for line in promise::broken(&released()?, &promise::offered(&descriptions, &LIBRARIES)?) {
-        writeln!(problems, "released, and now removed or changed: {line}")?;
-    }
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.trim_end()) }
 }
 
@@ -53,19 +43,6 @@ pub(crate) fn check() -> Result<()> {
 pub(crate) fn write() -> Result<()> {
     let descriptions = Descriptions::write()?;
     LIBRARIES.iter().try_for_each(|library| write_lines(library, descriptions.listing(library)?))
-}
-
-/// Adds the current API to the promised one. This is a step of each release.
-pub(crate) fn release() -> Result<()> {
-    let mut lines = released()?;
-    lines.extend(promise::to_release(&Descriptions::write()?, &LIBRARIES)?);
-    write_lines(RELEASED, lines)
-}
-
-fn released() -> Result<BTreeSet<String>> {
-    let path = listing_path(RELEASED);
-    let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-    Ok(text.lines().map(str::to_owned).collect())
 }
 
 fn write_lines(name: &str, lines: impl IntoIterator<Item = String>) -> Result<()> {

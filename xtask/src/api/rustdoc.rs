@@ -1,11 +1,11 @@
-//! rustdoc's descriptions of the promised libraries and of those that they expose, as JSON.
+//! rustdoc's descriptions of the libraries, as JSON.
 //!
 //! That form is not stable, so rustdoc needs `RUSTC_BOOTSTRAP`. Build scripts watch that variable,
 //! and everything would be rebuilt if cargo saw it. So cargo is given this program as its rustdoc,
 //! and only the real one behind it gets the variable.
 
 use std::{
-    env, fs,
+    env,
     path::PathBuf,
     process::{Command, ExitCode},
 };
@@ -32,11 +32,11 @@ pub(super) struct Descriptions(PathBuf);
 impl Descriptions {
     pub(super) fn write() -> Result<Self> {
         let mut command = cargo::command(&cargo::DOC);
-        for library in super::LIBRARIES.into_iter().chain(super::promise::INTERNAL) {
+        for library in super::LIBRARIES {
             command.args(["--package", library]);
         }
         command.env("RUSTDOC", env::current_exe()?).env(STANDS_IN, "1");
-        // `quorate_api` shows items that are promised but hidden from the manual.
+        // `quorate_api` shows items that are public but hidden from the manual.
         let flags = "-Z unstable-options --output-format json --cfg quorate_api";
         cargo::run(command.env("RUSTDOCFLAGS", flags))?;
         let metadata: Value = serde_json::from_str(&cargo::metadata()?)?;
@@ -46,28 +46,11 @@ impl Descriptions {
 
     /// One line for each public item, sorted, without the items that every type has or derives.
     pub(super) fn listing(&self, library: &str) -> Result<Vec<String>> {
-        self.lines(library, true)
-    }
-
-    /// The head of each `impl`, derived and automatic ones too.
-    pub(super) fn impls(&self, library: &str) -> Result<Vec<String>> {
-        let mut lines = self.lines(library, false)?;
-        lines.retain(|line| line.starts_with("impl"));
-        Ok(lines)
-    }
-
-    pub(super) fn json(&self, library: &str) -> Result<Value> {
-        let path = self.path(library);
-        let bytes = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
-        Ok(serde_json::from_slice(&bytes)?)
-    }
-
-    fn lines(&self, library: &str, is_brief: bool) -> Result<Vec<String>> {
         let api = public_api::Builder::from_rustdoc_json(self.path(library))
             .sorted(true)
             .omit_blanket_impls(true)
-            .omit_auto_trait_impls(is_brief)
-            .omit_auto_derived_impls(is_brief)
+            .omit_auto_trait_impls(true)
+            .omit_auto_derived_impls(true)
             .build()
             .with_context(|| format!("read the description of {library}"))?;
         Ok(api.items().map(ToString::to_string).collect())

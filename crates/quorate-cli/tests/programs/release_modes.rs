@@ -16,10 +16,7 @@ use quorate_test_support::{Wait, wait_for, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{
-    process::{Program, free_ports, local_url, quorate},
-    promises::assert_metrics,
-};
+use crate::process::{Program, free_ports, local_url, quorate};
 
 #[derive(Clone, Copy)]
 struct Release {
@@ -319,7 +316,7 @@ fn accountable_members_keep_their_evidence_and_the_root_issues_keys() {
 }
 
 #[test]
-fn byzantine_safe_members_keep_their_keys_and_metrics() {
+fn byzantine_safe_members_keep_their_keys() {
     for release in RELEASES {
         let fixture = ModeFixture::serve(release, "bft");
         fixture.assert_keys(&["m0", "m3"]);
@@ -327,8 +324,6 @@ fn byzantine_safe_members_keep_their_keys_and_metrics() {
         if release.feature_level >= RELEASE_0_3_0.feature_level {
             fixture.ctl("m0", "settings", "auto-compaction-retention, value 12h");
         }
-        let released = include_str!("../../testdata/released/bft-metrics.txt");
-        assert_metrics(&fixture.with_addresses("@m0"), released);
         let lacks_nonce = fixture.read("m0.log").contains("Release 0.1.4 bootstrapped");
         assert_eq!(lacks_nonce, release.folder == RELEASES[0].folder);
         let doctor_warns = || {

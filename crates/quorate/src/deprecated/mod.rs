@@ -1,7 +1,7 @@
 //! The traits, wrappers and calls of earlier releases, as adapters to the present ones.
 //!
 //! They keep their paths at the root of the crate, and the manual leaves them out. The listing of
-//! promised items sets `quorate_api`, since rustdoc would leave them out of that too.
+//! public items sets `quorate_api`, since rustdoc would leave them out of that too.
 
 #![allow(deprecated, reason = "these items refer to one another")]
 
