@@ -1,22 +1,28 @@
 //! The revision of a cluster that is forced from one member.
 //!
-//! The survivor may lack writes whose revisions clients have seen. As in etcd, it gives those out
-//! again, unless the operator asks for a bump, which discards the history as a restore does.
+//! The survivor may lack writes whose revisions clients have seen. So the revision jumps, which
+//! discards the history as a restore does. Unless the operator asked for that, the history is first
+//! saved as a backup, since this member may have its last copy.
 //!
-//! No command bumps the revision, and a member of 0.2.0 may join later. So the whole log is applied
-//! and cut first, and every later member gets the bumped state by a snapshot. After a crash in
-//! between, the next start completes the forcing, and bumps if it has the flag.
+//! No command bumps the revision. So the whole log is applied and cut first, and every later member
+//! gets the bumped state by a snapshot. After a crash in between, the next start completes the
+//! forcing, and bumps.
 
 use std::num::NonZeroU64;
 
+use anyhow::Context;
 use quorate_engine::Durability;
+use quorate_etcd_disk::backup::{BUMP_REVISIONS_DEFAULT, Export, Provenance};
 use quorate_etcd_kv::{Committed, Store, StoreLimits, transfer::Loader};
 use quorate_etcd_member::ServerConfig;
-use quorate_host::HostBuilder;
+use quorate_host::{Host, HostBuilder};
 use quorate_node::{Entry, Envelope};
 use quorate_raft::{EntryId, EntryKind, Index, SnapshotMeta, Term};
 
-/// Bumps the revision of `store`, if this start forces a new cluster and `config` asks for it.
+/// The folder of the data directory with the keys and their history from before each jump.
+pub const BEFORE_FORCING: &str = "before-forcing";
+
+/// Bumps the revision of `store`, if this start forces a new cluster.
 pub(crate) fn bump(
     opening: &mut HostBuilder,
     config: &ServerConfig,
@@ -24,23 +30,22 @@ pub(crate) fn bump(
     installed: Option<&SnapshotMeta>,
     mut store: Store,
 ) -> anyhow::Result<Store> {
-    if !opening.forces() {
-        if config.forced_bump_revisions > 0 {
-            tracing::warn!(
-                "the revision is not bumped: --force-new-cluster-bump-revision counts only in the \
-                 start that forces a new cluster. To bump it now, restore a backup with --bump-revision"
-            );
-        }
-        return Ok(store);
-    }
-    let Some(revisions) = NonZeroU64::new(config.forced_bump_revisions) else {
-        tracing::warn!(
-            "revisions that only the lost members had are given out again, so restart every client \
-             that watches or caches. --force-new-cluster-bump-revision makes them start over instead"
-        );
+    let asked = config.forced_bump_revisions;
+    // A standby gives out no revisions of its own.
+    let is_standby = store.reader().standby_refusal().is_some();
+    let revisions = asked.or((!is_standby).then_some(BUMP_REVISIONS_DEFAULT));
+    let Some(revisions) = revisions.and_then(NonZeroU64::new).filter(|_| opening.forces()) else {
         return Ok(store);
     };
     fold_log(opening, installed, &mut store)?;
+    if asked.is_none() {
+        set_aside(opening.host(), config, &store).with_context(|| {
+            format!(
+                "save the history first; to go on without it, give \
+                 --force-new-cluster-bump-revision {revisions}"
+            )
+        })?;
+    }
     let applied = store.applied();
     let from = store.reader().revision();
     let mut loader = Loader::open(store.into_engine())?;
@@ -52,6 +57,25 @@ pub(crate) fn bump(
         "bumped the revision, and compacted there"
     );
     Ok(store.with_limits(limits).with_sites(config.site_rules))
+}
+
+/// Saves `store` as a backup that is named after its revision.
+fn set_aside(host: &Host, config: &ServerConfig, store: &Store) -> anyhow::Result<()> {
+    let vfs = &*host.vfs;
+    let folder = config.data_dir.join(BEFORE_FORCING);
+    let draft = folder.join("draft");
+    let path = folder.join(format!("{}.db", store.reader().revision()));
+    vfs.create_dir_all(&folder)?;
+    // An interrupted start may have left one.
+    let _ = vfs.remove(&draft);
+    let version = config.reported_version.clone();
+    let export = Export::new(store.reader(), Provenance { version, ..Provenance::default() });
+    export.save(vfs, &draft).inspect_err(|_| drop(vfs.remove(&draft)))?;
+    vfs.rename(&draft, &path)?;
+    vfs.sync_dir(&folder)?;
+    vfs.sync_dir(&config.data_dir)?;
+    tracing::info!(path = %path.display(), "saved the keys and their history as a backup");
+    Ok(())
 }
 
 /// Applies and cuts the whole log.
@@ -76,8 +100,9 @@ fn check_bumpable(store: &Store) -> anyhow::Result<()> {
     let reader = store.reader();
     anyhow::ensure!(
         reader.standby_refusal().is_none() && !reader.has_sites(),
-        "a standby, a site and a parent of sites share their revisions with other clusters: start \
-         without that flag"
+        "a standby, a site and a parent of sites share their revisions with other clusters, and \
+         cannot skip any: restore a backup, or give --force-new-cluster-bump-revision 0 and restart \
+         every client that watches or caches keys"
     );
     anyhow::ensure!(
         reader.account_records()?.chain.is_none(),

@@ -74,6 +74,7 @@ mod upgrade;
 
 pub use apply::{ApplyLoop, KvMachine};
 pub use extensions::MissingExtension;
+pub use forced_revision::BEFORE_FORCING;
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
 pub use maintenance::TroughWait;

@@ -71,7 +71,7 @@ pub enum ServerStartError {
     #[error("open the state")]
     OpenState(#[source] quorate_etcd_kv::Error),
     /// The revision of a forced cluster cannot be bumped.
-    #[error("--force-new-cluster-bump-revision")]
+    #[error("skip the revisions that the lost members may have given out")]
     BumpRevision(#[source] anyhow::Error),
     /// The size of the key space cannot be determined.
     #[error("measure the state")]

@@ -2,7 +2,7 @@
 //!
 //! | In the member's directory | Kept until |
 //! |---|---|
-//! | `store.retired-N/`, and a store in `superseded-N/` above | the operator deletes it |
+//! | `store.retired-N/`, `before-forcing/`, and a store in `superseded-N/` above | the operator deletes it |
 //! | `replaced-files/`: the log and state of the member that this one has replaced | this one has caught up |
 
 use std::{
@@ -21,7 +21,7 @@ use quorate_duties::{
     codes::lifecycle::{DATA_SET_ASIDE, MEMBER_REPLACED, STORE_REPLACED},
 };
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_server::Handle;
+use quorate_etcd_server::{BEFORE_FORCING, Handle};
 use quorate_tasks::{Runtime, Task};
 
 use crate::Volumes;
@@ -42,6 +42,7 @@ const FILES: &[OwnedFile] = &[
     OwnedFile { path: "store/claim", when_damaged: STORE_CLOSED },
     OwnedFile { path: "store/start-", when_damaged: "It is empty: only its name counts." },
     OwnedFile { path: RETIRED_STORE, when_damaged: NEVER_READ },
+    OwnedFile { path: BEFORE_FORCING, when_damaged: NEVER_READ },
     OwnedFile { path: "replaced", when_damaged: NEVER_READ },
     OwnedFile { path: "damaged", when_damaged: "The note is dropped, and made anew if need be." },
     OwnedFile { path: "peers", when_damaged: "It is written anew from the member list." },
@@ -115,7 +116,9 @@ impl Directories {
     fn scan(&self) {
         let volumes = &*self.volumes;
         let known = self.aside.lock().clone();
-        let is_aside = |name: &str| name == REPLACED_FILES || name.starts_with(RETIRED_STORE);
+        let is_aside = |name: &str| {
+            [REPLACED_FILES, BEFORE_FORCING].contains(&name) || name.starts_with(RETIRED_STORE)
+        };
         let mut paths = entries(volumes, &self.dir, is_aside);
         if self.dir.ends_with("member/quorate") {
             let top = self.dir.ancestors().nth(2);
@@ -138,6 +141,12 @@ impl Directories {
                 "the files of the member that this one has replaced",
                 "The member deletes them when it has caught up. Until then, `quorate export` reads \
                  what is intact of them.",
+            )
+        } else if path.ends_with(BEFORE_FORCING) {
+            (
+                "a backup of the keys and their history from before this cluster was forced",
+                "Delete it when you need no earlier version of a key. To read those, restore it \
+                 elsewhere with `quorate snapshot restore --bump-revision 0`.",
             )
         } else {
             (
@@ -227,10 +236,15 @@ mod tests {
     #[test]
     fn data_that_is_set_aside_is_reported() {
         let registry = SubsystemRegistry::default();
-        let names = ["wal/1.wal", "replaced-files/wal/1.wal", "store.retired-2/claim"];
-        assert_eq!(with_files(&names, &registry).space().unwrap().used_bytes, 10);
+        let names = [
+            "wal/1.wal",
+            "replaced-files/wal/1.wal",
+            "store.retired-2/claim",
+            "before-forcing/7.db",
+        ];
+        assert_eq!(with_files(&names, &registry).space().unwrap().used_bytes, 15);
         let codes: Vec<_> = registry.examine().findings.into_iter().map(|it| it.code).collect();
-        assert_eq!(codes, ["data-set-aside"; 2]);
+        assert_eq!(codes, ["data-set-aside"; 3]);
     }
 
     #[test]

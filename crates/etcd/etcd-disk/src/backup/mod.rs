@@ -41,5 +41,5 @@ pub use etcd_member::EtcdMember;
 pub use export::{Export, Provenance};
 pub use member_location::MemberLocation;
 pub use meter::{Meter, Reached, Stage, hash_kv};
-pub use restoring::{NewMember, Restored, restore};
+pub use restoring::{BUMP_REVISIONS_DEFAULT, NewMember, Restored, restore};
 pub use stopped::StoppedMember;

@@ -32,6 +32,10 @@ use crate::backup::{
 };
 use crate::state;
 
+/// More revisions than a cluster makes in a day at 10,000 writes a second. A restore from an
+/// archive takes a multiple of it, if another history needs that.
+pub const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
+
 /// The term rises by one for so many skipped revisions, so that a later restore outruns an earlier one.
 const REVISIONS_PER_TERM: u64 = 100_000;
 /// The rise exceeds the elections that a restore may have undone. It stays small, since a member

@@ -54,8 +54,8 @@ pub struct ServerConfig {
     /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
     /// The revisions that a forced cluster skips, with all history before them compacted; 0 keeps
-    /// both.
-    pub forced_bump_revisions: u64,
+    /// both. `None` skips as many as a restore, and first sets the history aside.
+    pub forced_bump_revisions: Option<u64>,
     /// The peers may lie, and what they send is screened (`--consensus accountable`).
     pub is_accountable: bool,
     /// The implementation of that mode; `None` in a program without the extension `accountable`.
@@ -221,7 +221,7 @@ impl Default for ServerConfig {
             is_added: false,
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             forces_new_cluster: false,
-            forced_bump_revisions: 0,
+            forced_bump_revisions: None,
             has_initial_auth: false,
             has_initial_tikv_auth: false,
             is_accountable: false,

@@ -343,18 +343,18 @@ fn forced_cluster_carries_each_kind_of_row_as_declared() {
 }
 
 /// A member whose log has puts that its state lacks, and its revision with them.
-fn forced_with_bump() -> (Cluster, i64) {
+fn forced_with_bump(revisions: Option<u64>) -> (Cluster, i64) {
     let mut cluster = Cluster::new(1, &small());
     (1..=5).for_each(|key| put(&mut cluster, key));
     let revision = cluster.handle(0).reader().revision();
     let config = cluster.config_mut(0);
-    (config.forces_new_cluster, config.forced_bump_revisions) = (true, 1_000);
+    (config.forces_new_cluster, config.forced_bump_revisions) = (true, revisions);
     (cluster, revision)
 }
 
 #[test]
 fn forced_cluster_bumps_once_and_later_members_agree() {
-    let (mut cluster, revision) = forced_with_bump();
+    let (mut cluster, revision) = forced_with_bump(Some(1_000));
     // The flags stay for a second start.
     for _ in 0..2 {
         cluster.crash(0);
@@ -373,6 +373,15 @@ fn forced_cluster_bumps_once_and_later_members_agree() {
     assert_eq!(hash(&cluster, joined), hash(&cluster, 0));
 }
 
+#[test]
+fn forced_cluster_keeps_its_revisions_with_a_bump_of_zero() {
+    let (mut cluster, revision) = forced_with_bump(Some(0));
+    cluster.crash(0);
+    cluster.run_until(|cluster| cluster.handle(0).serves());
+    let reader = cluster.handle(0).reader();
+    assert!(reader.revision() == revision && reader.compact_revision() <= 0);
+}
+
 fn count_keys(reader: &quorate_etcd_kv::Reader) -> i64 {
     let key = "\0".into();
     let range_end = "\0".into();
@@ -381,7 +390,7 @@ fn count_keys(reader: &quorate_etcd_kv::Reader) -> i64 {
 
 #[test]
 fn power_cut_during_a_bump_loses_no_write_and_no_bump() {
-    let (mut cluster, revision) = forced_with_bump();
+    let (mut cluster, revision) = forced_with_bump(None);
     let config = cluster.config_mut(0).clone();
     for cut in sweep(0.., 7) {
         let disk = Arc::new(cluster.copy_disk(0));
@@ -389,8 +398,11 @@ fn power_cut_during_a_bump_loses_no_write_and_no_bump() {
         let now = Arc::default();
         let is_done = try_start(Arc::clone(&disk) as _, &now, config.clone()).is_ok();
         disk.crash(CrashStyle::LoseAll, cut);
-        let reader = try_start(disk, &now, config.clone()).unwrap().handle.reader();
-        assert!(reader.revision() >= revision + 1_000, "cut at call {cut}");
+        let reader =
+            try_start(Arc::clone(&disk) as _, &now, config.clone()).unwrap().handle.reader();
+        assert!(reader.revision() >= revision + 1_000_000_000, "cut at call {cut}");
+        let aside = config.data_dir.join(format!("before-forcing/{revision}.db"));
+        assert!(disk.content(&aside).is_some_and(|it| !it.is_empty()), "cut at call {cut}");
         assert_eq!(count_keys(&reader), 5, "cut at call {cut}");
         if is_done {
             return;

@@ -204,7 +204,8 @@ fn a_migration_needs_the_first_flags_and_all_files() {
 
 #[test]
 fn a_new_cluster_is_forced_from_the_first_release() {
-    let forced = ServerConfig { forces_new_cluster: true, ..config() };
+    let forced =
+        ServerConfig { forces_new_cluster: true, forced_bump_revisions: Some(0), ..config() };
     let disk = disk(FIRST, "lone");
     let cluster_id = start(&disk, forced).unwrap().handle.membership().cluster_id;
     assert_ne!(cluster_id, identity(&config()).unwrap().cluster_id);

@@ -42,9 +42,7 @@ use crate::{
     slot::{self, Slot},
 };
 
-/// More revisions than a cluster makes in a day at 10,000 writes a second. A restore from an
-/// archive takes a multiple of it, if another history needs that.
-pub const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
+pub use quorate_etcd_disk::backup::BUMP_REVISIONS_DEFAULT;
 /// The feature levels that this build runs.
 const FEATURE_LEVELS: RangeInclusive<i64> = FEATURE_LEVEL_FIRST as i64..=COMMAND_VERSION as i64;
 const ACCOUNTABLE_FLAG: &str = "--consensus accountable";

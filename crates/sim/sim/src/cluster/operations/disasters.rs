@@ -93,11 +93,12 @@ impl Deployment {
     /// Goes on from one member. A standby cannot follow, since the cluster's id changes.
     pub(super) fn force_new_cluster(&mut self) -> Result<()> {
         let survivor = self.any_member()?;
-        self.current_state(survivor)?;
+        let has_sites = self.current_state(survivor)?.has_sites();
         let had_standby = self.standby.is_some();
         self.lose_all_but(&self.site.into_iter().chain([survivor]).collect::<Vec<_>>());
         let mut flags = self.flags.clone();
         flags.forces_new_cluster = true;
+        flags.forced_bump_revisions = has_sites.then_some(0);
         self.restart(survivor, flags)?;
         if had_standby {
             // The survivor refuses regions for a minute, in case its standby returns.

@@ -36,6 +36,7 @@ pub(super) struct Flags {
     pub(super) advice: &'static str,
     pub(super) role: Role,
     pub(super) forces_new_cluster: bool,
+    pub(super) forced_bump_revisions: Option<u64>,
     /// The seed of the lowered limits.
     pub(super) limits: Option<u64>,
     /// The retention of an archive with short intervals.
@@ -67,6 +68,7 @@ impl Flags {
             advice: Self::draw_advice(rng),
             role: Role::Main,
             forces_new_cluster: false,
+            forced_bump_revisions: None,
             limits: rng.chance(600_000).then(|| rng.draw()),
             brisk_retention: None,
             mutant,
@@ -119,6 +121,7 @@ impl Flags {
             advertise_client_urls: client_urls(&[number]),
             new_cluster_level: self.level,
             forces_new_cluster: self.forces_new_cluster,
+            forced_bump_revisions: self.forced_bump_revisions,
             wal_segment_bytes: Some(SEGMENT_BYTES),
             ..ServerConfig::default()
         };
