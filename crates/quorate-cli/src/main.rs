@@ -70,6 +70,9 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
     if Path::new(program).file_name().is_some_and(|name| name == "etcdutl") {
         return offline::run("etcdutl", arguments, configured_member);
     }
+    if program == quorate_ctl::LOCK_SUPERVISOR {
+        return quorate_ctl::supervise(&arguments);
+    }
     if arguments.is_empty() {
         return Err(CliError::Usage(manual::usage()));
     }

@@ -78,6 +78,9 @@ mod liar;
 #[path = "programs/listeners.rs"]
 mod listeners;
 #[cfg(test)]
+#[path = "programs/locks.rs"]
+mod locks;
+#[cfg(test)]
 #[path = "programs/log_lines.rs"]
 mod log_lines;
 #[cfg(test)]

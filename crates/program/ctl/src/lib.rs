@@ -43,6 +43,7 @@ pub use client::discovery::connect_discovery;
 pub use extension::Extension;
 use verbs::hints;
 pub use verbs::hints::command_meant_by;
+pub use verbs::keys::job::supervisor::{NAME as LOCK_SUPERVISOR, supervise};
 
 /// The output of `etcdctl version` for the release whose verbs and formats `ctl` implements.
 const ETCDCTL_VERSION: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";

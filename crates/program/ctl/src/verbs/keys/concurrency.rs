@@ -6,19 +6,25 @@
 //! protected resource should reject a token below the highest it has seen, because a process can
 //! pause for longer than its lease and then continue as if it still held the lock.
 
-use std::{ffi::OsString, os::unix::ffi::OsStringExt, process::Command};
+use std::{ffi::OsString, os::unix::ffi::OsStringExt};
 
 use bytes::Bytes;
 use clap::Args;
 use quorate_cli_common::CliError;
 use quorate_etcd_proto::{
-    etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse},
+    etcdserverpb::{
+        LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+        WatchResponse,
+    },
     v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse},
     v3lockpb::LockRequest,
 };
-use rustix::process::{Pid, Signal, kill_process};
+use tokio::sync::mpsc;
 
-use super::lease;
+use super::{
+    job::{Descendants, Job},
+    lease, watch,
+};
 use crate::{
     Program,
     args::{bad_arguments, bytes, coded},
@@ -155,12 +161,18 @@ async fn hold(
     command: &[OsString],
 ) -> Result<(), CliError> {
     let mut stop = StopSignals::listen()?;
+    let mut descendants = (!command.is_empty()).then(Descendants::adopt).transpose()?;
+    let (renewed, renewals) = tokio::sync::watch::channel(None);
     let grant = async { Ok(session.unary(&LeaseGrantRequest { ttl, id: 0 }).await?.id) };
     let lease = stop.cancels(grant).await?;
     let acquire_and_hold = async {
         let ownership = stop.cancels(claim.wait(session, lease)).await?;
-        if let [program, arguments @ ..] = command {
-            return run(program, arguments, &ownership, &mut stop).await;
+        if let ([program, arguments @ ..], Some(descendants)) = (command, &mut descendants) {
+            let job = ownership.job(program, arguments);
+            return tokio::select! {
+                outcome = job.run(descendants, renewals, &mut stop) => outcome,
+                lost = ownership.lost(session) => Err(lost),
+            };
         }
         claim.show(session, &ownership)?;
         stop.asked().await;
@@ -168,8 +180,11 @@ async fn hold(
     };
     let outcome = tokio::select! {
         outcome = Box::pin(acquire_and_hold) => outcome,
-        lost = lease::keep(session, lease) => Err(lost),
+        lost = lease::keep(session, lease, &renewed) => Err(lost),
     };
+    if let Some(descendants) = &mut descendants {
+        descendants.kill().await?;
+    }
     // Reconnect, since the granting member may be gone. If this fails too, the lease expires.
     if let Ok(channel) = session.connect().await {
         let _ = channel.unary(&LeaseRevokeRequest { id: lease }).await;
@@ -233,54 +248,54 @@ impl Claim {
     }
 }
 
-/// Runs a command to completion. Dropping the future terminates the command, since the lock is
-/// lost.
-async fn run(
-    program: &OsString,
-    arguments: &[OsString],
-    ownership: &Ownership,
-    stop: &mut StopSignals,
-) -> Result<(), CliError> {
-    let mut child = Command::new(program)
-        .args(arguments)
-        .env("ETCD_LOCK_KEY", OsString::from_vec(ownership.key.to_vec()))
-        .env("ETCD_LOCK_REV", ownership.read.header.unwrap_or_default().revision.to_string())
-        .env("QUORATE_FENCING_TOKEN", ownership.token.to_string())
-        .spawn()
-        .map_err(|error| coded(1, format!("run {}: {error}", program.display())))?;
-    let mut running = Running(Some(Pid::from_child(&child)));
-    let ended = tokio::task::spawn_blocking(move || child.wait());
-    tokio::pin!(ended);
-    let ended = loop {
-        tokio::select! {
-            ended = &mut ended => break ended,
-            // Ask the command to stop, and hold the lock until it has.
-            () = stop.asked() => running.ask_to_end(),
-        }
-    };
-    let status = ended.map_err(|error| coded(1, error.to_string()))??;
-    running.0 = None;
-    match status.code() {
-        Some(0) => Ok(()),
-        Some(code) => Err(coded(u8::try_from(code).unwrap_or(1), format!("exit status {code}"))),
-        None => Err(coded(1, format!("{}: {status}", program.display()))),
+impl Ownership {
+    fn revision(&self) -> i64 {
+        self.read.header.unwrap_or_default().revision
     }
-}
 
-/// A child process that gets `SIGTERM` on drop.
-struct Running(Option<Pid>);
-
-impl Running {
-    fn ask_to_end(&self) {
-        if let Some(process) = self.0 {
-            // It may have exited already.
-            let _ = kill_process(process, Signal::TERM);
-        }
+    fn job(&self, program: &OsString, arguments: &[OsString]) -> Job {
+        let environment = vec![
+            ("ETCD_LOCK_KEY".into(), OsString::from_vec(self.key.to_vec())),
+            ("ETCD_LOCK_REV".into(), self.revision().to_string().into()),
+            ("QUORATE_FENCING_TOKEN".into(), self.token.to_string().into()),
+        ];
+        Job { program: program.clone(), arguments: arguments.to_vec(), environment }
     }
-}
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.ask_to_end();
+    /// Waits until the key is deleted. A revocation hands the lock on at once, and the next renewal
+    /// would show that only seconds later.
+    async fn lost(&self, session: &Session) -> CliError {
+        let mut revision = self.revision();
+        loop {
+            let (sender, mut answers) = mpsc::channel::<WatchResponse>(1);
+            let key = self.key.clone();
+            let request =
+                WatchCreateRequest { key, start_revision: revision + 1, ..Default::default() };
+            let deleted = async {
+                while let Some(answer) = answers.recv().await {
+                    // A deleted key has no create revision.
+                    let mut pairs = answer.events.iter().filter_map(|event| event.kv.as_ref());
+                    if pairs.any(|pair| pair.create_revision != self.token) {
+                        return;
+                    }
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                biased;
+                () = deleted => break,
+                _ = watch::follow(session, request, sender) => {}
+            }
+            // The watch has failed, as after a compaction, and may have missed the deletion.
+            tokio::time::sleep(RESUME_PAUSE).await;
+            let request = RangeRequest { key: self.key.clone(), ..Default::default() };
+            if let Ok(read) = session.unary(&request).await {
+                if read.kvs.first().is_none_or(|pair| pair.create_revision != self.token) {
+                    break;
+                }
+                revision = read.header.unwrap_or_default().revision;
+            }
+        }
+        coded(1, "the lock is lost, as its key was deleted or its lease ended: killed the command")
     }
 }

@@ -13,7 +13,7 @@ use quorate_etcd_proto::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 use serde::Serialize;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
@@ -139,14 +139,24 @@ async fn keep_alive(session: &Session, args: &KeepAliveArgs) -> Result<(), CliEr
     }
 }
 
-/// Renews a lease until it is lost, and returns the reason.
-pub(crate) async fn keep(session: &Session, id: i64) -> CliError {
+/// An acknowledged renewal. The lease lasts for at least `ttl` from the request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Renewal {
+    pub(super) sent_at: Instant,
+    pub(super) ttl: Duration,
+}
+
+/// Renews a lease until it is lost, and returns the reason. Publishes each renewal.
+pub(super) async fn keep(
+    session: &Session,
+    id: i64,
+    renewals: &watch::Sender<Option<Renewal>>,
+) -> CliError {
     let mut keeper = Keeper::new(id);
     loop {
         // Stop waiting when the lease may have expired: other clients may already rely on that.
-        let left = keeper
-            .renewed
-            .map_or(Duration::MAX, |(since, ttl)| ttl.saturating_sub(since.elapsed()));
+        let left =
+            keeper.renewed.map_or(Duration::MAX, |it| it.ttl.saturating_sub(it.sent_at.elapsed()));
         let renewed = tokio::time::timeout(left, keeper.renew(session)).await;
         let renewed = renewed
             .unwrap_or_else(|_| Err(CallError::unanswered("no endpoint responded in time".into())));
@@ -154,7 +164,10 @@ pub(crate) async fn keep(session: &Session, id: i64) -> CliError {
             Ok(answer) if answer.ttl <= 0 => {
                 return coded(1, format!("lease {id:016x} expired or was revoked"));
             }
-            Ok(_) => tokio::time::sleep(keeper.renewal_interval()).await,
+            Ok(_) => {
+                renewals.send_replace(keeper.renewed);
+                tokio::time::sleep(keeper.renewal_interval()).await;
+            }
             Err(_) if keeper.may_try_again(session) => tokio::time::sleep(RESUME_PAUSE).await,
             Err(error) => return keeper.lost(error),
         }
@@ -170,8 +183,7 @@ struct Keeper {
     stream: Option<KeepAliveStream>,
     /// The number of failures, which selects the endpoint to try first.
     failures: usize,
-    /// The send time and TTL of the last acknowledged renewal.
-    renewed: Option<(Instant, Duration)>,
+    renewed: Option<Renewal>,
 }
 
 impl Keeper {
@@ -181,12 +193,12 @@ impl Keeper {
 
     /// Renews once, on the open stream or on one to the next endpoint.
     async fn renew(&mut self, session: &Session) -> Result<LeaseKeepAliveResponse, CallError> {
-        let began = Instant::now();
+        let sent_at = Instant::now();
         let answer = self.send_renewal(session).await;
         match &answer {
             Ok(answer) => {
                 let ttl = Duration::from_secs(answer.ttl.max(0).unsigned_abs());
-                self.renewed = Some((began, ttl));
+                self.renewed = Some(Renewal { sent_at, ttl });
             }
             Err(_) => self.failures = self.failures.wrapping_add(1),
         }
@@ -234,7 +246,7 @@ impl Keeper {
     }
 
     fn renewal_interval(&self) -> Duration {
-        self.renewed.map_or(Duration::ZERO, |(_, ttl)| ttl / 3)
+        self.renewed.map_or(Duration::ZERO, |it| it.ttl / 3)
     }
 
     /// Before the first renewal each endpoint is tried once. After it, retries continue until the
@@ -242,12 +254,12 @@ impl Keeper {
     fn may_try_again(&self, session: &Session) -> bool {
         match self.renewed {
             None => self.failures < session.endpoints().len(),
-            Some((since, ttl)) => since.elapsed() < ttl,
+            Some(Renewal { sent_at, ttl }) => sent_at.elapsed() < ttl,
         }
     }
 
     fn lost(&self, error: CallError) -> CliError {
-        let Some((_, ttl)) = self.renewed else { return error.into() };
+        let Some(Renewal { ttl, .. }) = self.renewed else { return error.into() };
         let id = self.id;
         let ttl = ttl.as_secs();
         coded(

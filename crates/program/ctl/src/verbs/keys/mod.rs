@@ -6,6 +6,7 @@ pub(super) mod concurrency;
 mod decoded;
 pub(super) mod du;
 pub(super) mod history;
+pub(crate) mod job;
 pub mod kv;
 pub(super) mod lease;
 pub(super) mod mirror;
