@@ -45,6 +45,11 @@ def validate(api, kubeconform, home):
     for extra in ("extraArgs={--force-new-cluster}", "tikv.extraArgs={--force-new-cluster}", "extraEnv[0].name=ETCD_FORCE_NEW_CLUSTER"):
         forced = run("helm", "template", "db", CHART, "--set", f"{PLAIN},{extra}", check=False)
         assert "a cluster of its own" in forced, "every pod would force a new cluster"
+    for values, is_open in ((PLAIN, True), (f"{PLAIN},networkPolicy=null", True), (EXTRAS, False)):
+        policy = run("helm", "template", "db", CHART, "--set", values, "--show-only", "templates/network-policy.yaml")
+        rules = policy.split("\n    - ports:")[1:]
+        assert ["from:" in rule for rule in rules if "2380" in rule] == [True], "others than members reach the peer port"
+        assert any("from:" not in rule for rule in rules) == is_open, f"the client port with {values}"
     renamed = run("helm", "template", "db", CHART, "--set", f"{EXTRAS},serviceMonitor.enabled=true,tls.clientIssuer.name=a,tls.peerIssuer.name=b")
     assert not re.search(r"\bdb[-.]", renamed), "an object has kept the release's name"
     assert (renamed.count("\nkind: Certificate\n"), renamed.count("\nkind: ServiceMonitor\n")) == (2, 1)

@@ -59,7 +59,8 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
-# Admits only the chart's own pods, and the peers that are listed, such as {namespaceSelector: {matchLabels: {team: a}}}.
+# A NetworkPolicy always lets only members and stores reach the peer port. With enabled, it closes the other ports too,
+# to all but the chart's own pods and the sources that are listed, such as {namespaceSelector: {matchLabels: {team: a}}}.
 networkPolicy:
   enabled: false
   clients: []

@@ -123,3 +123,18 @@ securityContext:
     secretKeyRef: {name: {{ quote .secret }}, key: password{{ if .isOptional }}, optional: true{{ end }}}
 {{- end }}
 {{- end }}
+
+{{/* Policies add up, so a rule that admits every client would undo another policy's restriction. */}}
+{{- define "quorate.refuseToWiden" -}}
+{{- $labels := printf "%s\n%s" (include "quorate.selector" .) (include "quorate.extraLabels" .) | fromYaml }}
+{{- range (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace "").items }}
+{{- $maySelect := and (ne .metadata.name (include "quorate.name" $)) (has "Ingress" .spec.policyTypes) }}
+{{- range $key, $value := (.spec.podSelector).matchLabels }}
+{{- $isStore := and (eq $key "app.kubernetes.io/name") (eq $value (printf "%s-store" $.Chart.Name)) }}
+{{- $maySelect = and $maySelect (or $isStore (and (hasKey $labels $key) (eq (get $labels $key) $value))) }}
+{{- end }}
+{{- if $maySelect }}
+{{- fail (printf "the NetworkPolicy %s may restrict these pods, and the chart's own would admit every client again: set networkPolicy.enabled=true, and list in networkPolicy.clients and networkPolicy.monitoring those that no other policy admits" .metadata.name) }}
+{{- end }}
+{{- end }}
+{{- end }}

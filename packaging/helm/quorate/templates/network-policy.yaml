@@ -1,4 +1,3 @@
-{{- if (.Values.networkPolicy).enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -13,6 +12,16 @@ spec:
       from:
         - podSelector:
             {{- include "quorate.serverSelector" . | nindent 12 }}
+    {{- if not (.Values.networkPolicy).enabled }}
+    {{- include "quorate.refuseToWiden" . }}
+    # Every other port stays open. The two single ports are for network plugins without endPort.
+    - ports:
+        - {port: 2379}
+        - {port: 2381}
+        - {port: 1, endPort: 2379}
+        - {port: 2381, endPort: 65535}
+        - {protocol: UDP, port: 1, endPort: 65535}
+    {{- else }}
     - ports: [{port: 2379}]
       from:
         - podSelector:
@@ -28,4 +37,4 @@ spec:
     - ports: [{port: 2381}]
       from: {{ toJson . }}
     {{- end }}
-{{- end }}
+    {{- end }}
