@@ -20,7 +20,8 @@ from mishaps.modes import MODES as MISHAP_MODES
 from mishaps.modes import PREFIX, Founder, World
 from mishaps.processes import Cluster, Machine
 
-NEWEST_LEVEL = 8
+NEWEST_LEVEL = 9
+BFT_LEVEL = 8
 # How many writes are acknowledged after each restart, at least.
 WRITES_PER_STEP = 5
 SIDE_BY_SIDE = 2
@@ -120,8 +121,9 @@ class Upgrade:
         self.await_writes("before the upgrade")
         for build in (self.binary, self.before, self.binary):
             self.roll(build)
+        level = BFT_LEVEL if self.world.consensus == "bft" else NEWEST_LEVEL
         for cluster in self.clusters:
-            assert f"feature level {NEWEST_LEVEL}\n" in cluster.ctl("upgrade", "finalize", NEWEST_LEVEL)
+            assert f"feature level {level}\n" in cluster.ctl("upgrade", "finalize", level)
         self.await_writes("at the end")
         for writer in self.writers:
             writer.is_over.set()

@@ -27,7 +27,8 @@ def binaries(wanted, seed, home, shared):
 def feature_level(binary):
     """The level of the clusters that a release founds."""
     flags = subprocess.run([binary, "server", "--help"], capture_output=True, text=True).stdout
-    return 7 if "--initial-tikv-auth" in flags else 6 if "--initial-auth" in flags else 5 if "--archive-to" in flags else 4 if "--tikv" in flags else 2
+    first_flags = {8: "--protect-retention", 7: "--initial-tikv-auth", 6: "--initial-auth", 5: "--archive-to", 4: "--tikv"}
+    return next((level for level, flag in first_flags.items() if flag in flags), 2)
 
 
 def build(commit, home, shared):

@@ -33,7 +33,7 @@ def check(binary: Path, port: int, program: Path) -> None:
             if "app" not in ctl("user list").split():
                 ctl("user add app --no-password")
             for line in ("role add tenant", "user grant-role app tenant", "role grant-permission tenant readwrite app/ --prefix --tikv",
-                         "role grant-permission tenant readwrite --keyspace shop", "settings set tikv-auth on", "region split app/10"):
+                         "role grant-permission tenant readwrite --keyspace shop", "region split app/10"):
                 ctl(line)
             said = run(program, address, home / "prod/clients/app", timeout=120, env=os.environ | {"CTL": "\n".join(as_root)})
             assert "restricted: ok" in said.splitlines(), said

@@ -106,7 +106,7 @@ class Upgrade:
         self.cluster.merge(account(50), account(100))
         self.roll(self.before, [1, 2])
         self.roll(self.binary, [0, 1, 2])
-        if level < 8:
+        if level < 9:
             self.finalize(level)
         else:
             self.roll(self.binary, [JOINED])
@@ -114,13 +114,13 @@ class Upgrade:
 
     def finalize(self, level: int) -> None:
         """A store of the earlier build keeps the level down, and is refused once it has risen."""
-        self.expect(f"supports level {level} at most", "upgrade", "finalize", "8")
+        self.expect(f"supports level {level} at most", "upgrade", "finalize", "9")
         self.roll(self.binary, [JOINED])
-        self.expect("feature level 8\n", "upgrade", "finalize", "8")
+        self.expect("feature level 9\n", "upgrade", "finalize", "9")
 
         self.restart(self.before, JOINED)
         assert self.cluster.processes[JOINED].wait(WAIT_SECONDS) != 0, "a store of the earlier build has joined"
-        assert "supports feature level 8" in (self.cluster.home / f"n{JOINED}.log").read_text()
+        assert "supports feature level 9" in (self.cluster.home / f"n{JOINED}.log").read_text()
         self.restart(self.binary, JOINED)
         self.cluster.await_health(JOINED)
 

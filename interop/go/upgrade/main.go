@@ -71,8 +71,8 @@ func main() {
 		t.roll(*before, t.Members[:1])
 		t.roll(*binary, t.Members[:1])
 	}
-	if *level < 8 {
-		t.expect("feature level 8\n", "upgrade", "finalize", "8")
+	if *level < 9 {
+		t.expect("feature level 9\n", "upgrade", "finalize", "9")
 	}
 	t.roll(*binary, t.Members[:1])
 

@@ -99,7 +99,7 @@ function switchCard(isOn, change) {
     const [verb, route, text] = isOn
         ? ["Switch off", "disable", "Any client that reaches a client port can then read and change everything."]
         : ["Switch on", "enable", "Clients without a user are then refused, and this page asks you to log in."];
-    const tikv = !isOn && state.cluster.sharding && h("p", "TiKV's clients then need a certificate, or --tikv-without-auth.");
+    const tikv = !isOn && state.cluster.sharding && h("p", "TiKV's clients then need a user's certificate, and a role for their keys.");
     const options = { title: `${verb} authentication`, tone: "danger", submit: () => change(route) };
     const button = action(verb, options, () => [h("p", text), tikv]);
     const now = isOn
