@@ -84,7 +84,7 @@ async function checkTurns(demo, { root, reader }) {
 
 export async function logIn(tab, user, password) {
   await tab.type("User", user);
-  await tab.front.getByLabel("Password").fill(password);
+  await tab.type("Password", password);
   await tab.press("Log in");
 }
 

@@ -8,7 +8,7 @@ import { ctl, until, withServer } from "./demo.mjs";
 export async function act(tab, button, verb, fields = {}) {
   await tab.press(button);
   const dialog = await tab.page.locator("dialog[open]").elementHandle();
-  for (const [label, text] of Object.entries(fields)) await tab.front.getByLabel(label, { exact: true }).fill(text);
+  for (const [label, text] of Object.entries(fields)) await tab.type(label, text);
   await tab.press(verb);
   await dialog.waitForElementState("hidden");
 }
@@ -86,7 +86,7 @@ export default {
     await tab.press("Cancel");
     await tab.open("plans");
     await tab.press("Set the scheduler");
-    await tab.role("combobox", "Mode").selectOption("ask");
+    await tab.choose("Mode", "ask");
     await tab.press("Save");
     await tab.see(/^Ask first$/);
 
@@ -103,7 +103,7 @@ export default {
     await tab.press(`Replace ${id}`);
     await tab.type("Name", "node4");
     await tab.type("Peer URLs", `http://127.0.0.1:${Number(options.port) + 7}`);
-    await tab.role("combobox", "Role").selectOption("voter");
+    await tab.choose("Role", "voter");
     await tab.type(`Type ${id} to confirm`, id);
     const settings = await announce(tab, "Replace");
 
@@ -125,7 +125,7 @@ export default {
         await tab.seeRow("Ended plans", new RegExp(`${plan} .* ${outcome}`));
       }
       await tab.press("Set the scheduler");
-      await tab.role("combobox", "Mode").selectOption("auto");
+      await tab.choose("Mode", "auto");
       await tab.press("Save");
       await tab.open("stores");
       await tab.seeRow("Stores", /^node4 .* Up [1-9]/);

@@ -23,13 +23,13 @@ export default {
     assert.match((await ctl(options, demo, "clients", "--sort-by=watches")).stdout, /watches "\/<img src=x>\/" \(prefix\)/);
     await tab.open("clients", { sort: "watches" });
     await tab.seeRow("Open connections", /^127\.0\.0\.1 .* \d+ connections node1 node2/);
-    await tab.role("searchbox", "Filter").fill(MARKUP);
+    await tab.type("Filter", MARKUP);
     await tab.seeRow("Open connections", new RegExp(`^127\\.0\\.0\\.1 http ${MARKUP} \\d connections? node2 .* 1 prefix /${MARKUP}/`));
     await tab.role("group", "Open connections").getByRole("button").click();
     await tab.seeRow("Open connections", new RegExp(`^127\\.0\\.0\\.1:\\d+ http ${MARKUP} node2 .* 1 prefix /${MARKUP}/`));
-    await tab.leave(() => tab.role("combobox", "Sort by").selectOption("refused"));
+    await tab.leave(() => tab.choose("Sort by", "refused"));
     await tab.front.getByRole("row", { name: /node2 .* 1 too large Txn.* \/crowd .*too many operations/ }).waitFor();
-    await tab.role("searchbox", "Filter").fill("");
+    await tab.type("Filter", "");
     await tab.role("group", "Open connections").getByRole("button").first().click();
     await tab.audit("clients");
     watch.destroy();

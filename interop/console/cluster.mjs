@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { withServer } from "./demo.mjs";
+import { slide } from "./person.mjs";
 import { PHONE, WIDE } from "./tab.mjs";
 
 /** Runs in the browser: notes when the first frame with the table of members is drawn. */
@@ -53,7 +54,7 @@ export const monitoring = {
     await plotted();
     await tab.role("img", /^Resident memory: node1 up to [\d.]+ MiB/).waitFor();
     await tab.audit("load");
-    await tab.leave(() => tab.role("combobox", "Time span").selectOption("Last hour"));
+    await tab.leave(() => tab.choose("Time span", "Last hour"));
     await plotted();
     await tab.page.locator(".canvas").first().hover();
   },
@@ -140,19 +141,14 @@ export const monitoring = {
   async "another member's flight recording is stepped through"({ tab, demo }) {
     await demo.makeLeader(demo.nodes[2]);
     await tab.open("flight");
-    await tab.leave(() => tab.role("combobox", "Member").selectOption("node3"));
+    await tab.leave(() => tab.choose("Member", "node3"));
     await tab.press("Take a recording");
     await tab.see("No violation");
-    await tab.role("combobox", "Go to").selectOption(
-      await tab
-        .role("option", /: leader$/)
-        .last()
-        .getAttribute("value"),
-    );
+    await tab.choose("Go to", await tab.role("option", /: leader$/).last().getAttribute("value"));
     await tab.see("role candidate -> leader");
     await tab.see("RequestVoteReply granted");
     await tab.audit("flight");
-    await tab.role("slider", "Step").fill("99");
+    await slide(tab.role("slider", "Step"), 99);
     await tab.see(/^Step 100$/);
     await tab.press("Next");
     await tab.see(/^Step 101$/);
@@ -162,15 +158,15 @@ export const monitoring = {
 
   async "settings name their origin"({ tab }) {
     await tab.open("settings");
-    await tab.leave(() => tab.role("combobox", "Member").selectOption("node2"));
+    await tab.leave(() => tab.choose("Member", "node2"));
     await tab.seeRow("Given", /^name node2 Command line/);
     assert.equal(await tab.role("group", "Defaults").count(), 0);
     await tab.audit("settings");
     await tab.press(/^Show \d+ defaults$/);
     await tab.seeRow("Defaults", /^auth-token-ttl /);
-    await tab.role("searchbox", "Filter").fill("name");
+    await tab.type("Filter", "name");
     await tab.seeRow("Given", /^name .* node2 Command line/);
-    await tab.role("searchbox", "Filter").fill("token");
+    await tab.type("Filter", "token");
     await tab.seeRow("Given", /^initial-cluster-token .* Hidden Command line/);
     await tab.seeRow("Defaults", /^auth-token-ttl .* 300 Default/);
   },

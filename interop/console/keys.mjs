@@ -22,7 +22,7 @@ export default {
       ["Base64", "no!"],
       ["JSON", "{,"],
     ]) {
-      await tab.role("combobox", "Format").selectOption(format);
+      await tab.choose("Format", format);
       await tab.type("Value", wrong);
       await tab.press("Preview");
       await tab.see(`Not valid ${format}`);

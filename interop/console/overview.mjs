@@ -205,7 +205,7 @@ export default {
         await searchWhole(() => save(`--user=root:${secrets.password}`).then(() => readFile(file)));
         await visit(context, node, async () => {
           await tab.type("User", "root");
-          await tab.front.getByLabel("Password").fill(secrets.password);
+          await tab.type("Password", secrets.password);
           await tab.press("Log in");
           await tab.role("heading", "Overview").waitFor();
           secrets["browser's token"] = await tab.page.evaluate(() => sessionStorage.getItem("token"));

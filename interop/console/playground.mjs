@@ -11,6 +11,7 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import axe from "axe-core";
 import { PATIENCE_MS } from "./demo.mjs";
+import { choose, pick, slide, type } from "./person.mjs";
 import { PHONE, WIDE, launch } from "./tab.mjs";
 
 const BOOK = new URL("../../docs/book/playground/lessons.html", import.meta.url);
@@ -58,14 +59,14 @@ const steps = {
   async "each kind of click"() {
     await open("nodes=3&seed=1&do=1.timeout.1&at=200");
     await act("Write", /appends x=1/);
-    await choose("AppendEntries from node 1 to node 2");
+    await select("AppendEntries from node 1 to node 2");
     assert.match(await text("#inspector"), /Carries entries.*Node 2 matches the leader.*previous entry\s*index 1, term 1/s);
     await act("Delay", /delayed by 50 ms/);
-    await choose("AppendEntries from node 1 to node 3");
+    await select("AppendEntries from node 1 to node 3");
     await act("Drop", /is dropped/);
     await wait(200, /The write x=1 succeeds/);
     await act("Read", /holds read 1/);
-    await choose("Node 2: Follower, term 1");
+    await select("Node 2: Follower, term 1");
     await act("Read here", /holds read 2/);
     await act("Write here", /only a leader appends/);
     await wait(100, /Read 2 at node 2 returns x=1/);
@@ -77,13 +78,13 @@ const steps = {
     await act("Cut to 3", /nodes 2 and 3 works/);
     await act("Isolate", /All links of node 2 are cut/);
     await act("Mend all links", /All links work again/);
-    await page.locator('[data-subject="link 2-3"] .target').dispatchEvent("pointerdown");
+    await clickOn(page.locator('[data-subject="link 2-3"] .target'));
     await act("Cut", /nodes 2 and 3 is cut/);
     await act("Mend", /nodes 2 and 3 works/);
     await act("Add a node", /joint configuration/);
     assert.deepEqual(await page.locator(".badge").allTextContents(), ["old and new", "old and new", "old and new", "new"]);
     await wait(300, /Both majorities/);
-    await choose("Node 3: Follower, term 1");
+    await select("Node 3: Follower, term 1");
     await act("Remove", /\{1, 2, 4\}/);
     assert.deepEqual(await page.locator(".badge").allTextContents(), ["old and new", "old and new", "old", "old and new"]);
     await wait(200, /commits up to/);
@@ -105,14 +106,14 @@ const steps = {
     await act("Crash the leader", /Node 1 crashes/);
     assert.equal(await text("#title"), "Free play");
     assert.equal(await focused(), "play", "after a click, Space plays");
-    await page.evaluate(() => document.querySelector("#tools button").click());
+    await clickOn(page.locator("#tools button").first());
     assert.equal(await text("#rule"), "“Write” needs a leader.");
-    await page.evaluate(() => new Promise((resolve) => addEventListener("hashchange", () => resolve(), { once: true }) || history.back()));
+    await changeHash(() => page.goBack());
     await idle();
     assert.deepEqual([await text("#title"), await now()], ["Figure 8: the write is lost", end]);
     await click("#new");
-    await page.getByLabel("Nodes", { exact: true }).fill("7");
-    await page.getByLabel("Deliberate bug").selectOption("forget-vote");
+    await type(page.getByLabel("Nodes", { exact: true }), "7");
+    await choose(page.getByLabel("Deliberate bug"), "forget-vote");
     await click("[value=start]");
     assert.equal((await shown()).nodes.length, 7);
     assert.match(await text("#progress"), /forget-vote/);
@@ -124,7 +125,7 @@ const steps = {
     await open("lesson=pipelining&at=0");
     const { chapters, run } = await get("lessons/pipelining");
     await page.emulateMedia({ reducedMotion: "no-preference" });
-    await page.getByLabel("Speed").selectOption("10");
+    await choose(page.getByLabel("Speed"), "10");
     await page.locator("h1").click();
     await page.keyboard.press("Space");
     await page.getByText(`${chapters[0].end} ms`, { exact: true }).and(page.locator("#clock")).waitFor();
@@ -133,14 +134,14 @@ const steps = {
     await page.keyboard.press("ArrowRight");
     assert.match(await text("#rule"), /appends x=3/);
     await compare(run);
-    await page.getByRole("button", { name: /^Node 3/ }).focus();
-    for (const key of ["Tab", "Enter"]) await page.keyboard.press(key);
+    await page.getByRole("button", { name: /^Node 3/ }).press("Tab");
+    await page.keyboard.press("Enter");
     assert.match(await text("#subject"), /from node 1/);
     await page.keyboard.press("ArrowLeft");
     assert((await now()) <= chapters[0].end);
     await page.keyboard.press("ArrowRight");
-    await choose("AppendEntries from node 1 to node 2");
-    await choose("Drop");
+    await select("AppendEntries from node 1 to node 2");
+    await select("Drop");
     await idle();
     assert.equal(await focused(), "play");
     await open("lesson=linearizable-read&at=257");
@@ -149,13 +150,13 @@ const steps = {
 
   async "a counterexample opens from a file, and bad input gets an error"() {
     await open("");
-    await page.locator("#file").setInputFiles(fileURLToPath(SCRIPT));
+    await pick(page.locator("#open"), fileURLToPath(SCRIPT));
     await idle();
     await click("#next");
     assert.match(await text("#narration"), /not on the disks of a quorum.*still hold/);
     assert.equal(await page.locator("#menu").evaluate((it) => it.selectedIndex), -1);
     assert.match(await text("#logs"), /not on disk/);
-    await page.locator("#file").setInputFiles({ name: "a.txt", mimeType: "text/plain", buffer: Buffer.from("hello") });
+    await pick(page.locator("#open"), { name: "a.txt", mimeType: "text/plain", buffer: Buffer.from("hello") });
     await idle();
     assert.match(await text("#error"), /no counterexample/);
     await open("at=<b>");
@@ -169,7 +170,7 @@ const steps = {
     await idle();
     assert.match(await text("#error"), /from 3 to 7.*choose from the menu/);
     assert(await page.locator("#next").isHidden());
-    await page.locator("#menu").selectOption("");
+    await choose(page.locator("#menu"), "");
     await idle();
     await compare("nodes=5");
   },
@@ -179,7 +180,7 @@ const steps = {
     let seed = Number(options.seed);
     const draw = () => (seed = (seed * 48271 + 1) % 2147483647);
     for (let round = 0; round < RANDOM_CLICKS; round += 25) {
-      await page.evaluate(clickAtRandom, Array.from({ length: 25 }, draw));
+      for (let count = 0; count < 25; count++) await clickAtRandom(draw());
       await compare();
     }
   },
@@ -228,7 +229,7 @@ const steps = {
 
   async "both themes and a phone"() {
     await open("lesson=joint-consensus&at=300");
-    await choose("Node 3: Follower, term 1, old voter");
+    await select("Node 3: Follower, term 1, old voter");
     await page.evaluate(axe.source);
     for (const [colorScheme, viewport] of [
       ["dark", PHONE],
@@ -253,19 +254,32 @@ const idle = () => page.waitForFunction(() => document.body.getAttribute("aria-b
 async function open(hash, base = address) {
   const target = `${base}#${hash}`;
   if (page.url().split("#")[0] !== String(base)) await page.goto(target);
-  else if (page.url() !== target) {
-    const go = (to) => new Promise((resolve) => addEventListener("hashchange", () => resolve(), { once: true }) || location.assign(to));
-    await page.evaluate(go, target);
-  }
+  else if (page.url() !== target) await changeHash(() => page.goto(target));
+  await idle();
+}
+
+/** Does what changes the address after its `#`, and waits until the page has been told. */
+async function changeHash(action) {
+  const listen = () => [new Promise((resolve) => addEventListener("hashchange", () => resolve(), { once: true }))];
+  const told = await page.evaluateHandle(listen);
+  await action();
+  await told.evaluate(([promise]) => promise);
+}
+
+/** Clicks on the middle of an element, whatever lies on top there, and also if it is greyed out. */
+async function clickOn(locator) {
+  await locator.evaluate((it) => it.scrollIntoView({ block: "nearest" }));
+  const box = await locator.boundingBox();
+  if (box) await page.mouse.click(box.x + box.width / 2, box.y + box.height / 2);
   await idle();
 }
 
 async function click(selector) {
-  await page.evaluate((it) => document.querySelector(it).click(), selector);
+  await page.locator(selector).click();
   await idle();
 }
 
-const choose = (name) => page.getByRole("button", { name, exact: true }).first().press("Enter");
+const select = (name) => page.getByRole("button", { name, exact: true }).first().press("Enter");
 
 async function act(name, event) {
   await page.getByRole("button", { name, exact: true }).click();
@@ -276,8 +290,7 @@ async function act(name, event) {
 
 /** Moves the slider of time. */
 async function wait(ms, event) {
-  await page.getByLabel("Time", { exact: true }).fill(String((await now()) + ms));
-  await idle();
+  await slide(page.getByLabel("Time", { exact: true }), (await now()) + ms, idle);
   assert.match(await text("#events"), event);
   await compare();
 }
@@ -314,18 +327,12 @@ function shown() {
   });
 }
 
-/** Runs in the browser. */
-async function clickAtRandom(draws) {
+async function clickAtRandom(draw) {
   const groups = [".node", ".message, .link", "#tools button", "#actions button", "#actions button", "#forward, #back", "#time", "#time"];
-  for (const draw of draws) {
-    const choices = document.querySelectorAll(groups[draw % groups.length]);
-    const element = choices[(draw >> 4) % choices.length];
-    if (element?.id === "time") {
-      element.valueAsNumber += ((draw >> 4) % 180) - 20;
-      for (const type of ["input", "change"]) element.dispatchEvent(new Event(type));
-    } else element?.dispatchEvent(new MouseEvent("click", { bubbles: true }));
-    while (document.body.getAttribute("aria-busy") === "true") await new Promise(requestAnimationFrame);
-  }
+  const group = groups[draw % groups.length];
+  const choices = await page.locator(group).all();
+  if (group === "#time") await slide(choices[0], Math.max(0, (await now()) + ((draw >> 4) % 180) - 20), idle);
+  else if (choices.length) await clickOn(choices[(draw >> 4) % choices.length]);
 }
 
 async function addressOf(demo) {

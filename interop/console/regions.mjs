@@ -41,7 +41,7 @@ export default {
     await tab.submit("Split");
     await tab.seeRow("Regions", new RegExp(`^\\d+ page/${MARKUP} `));
     await tab.press("Split a region");
-    await tab.role("combobox", "Keyspace").selectOption("txn");
+    await tab.choose("Keyspace", "txn");
     await tab.type("Key", "orders/5");
     await tab.submit("Split");
     await tab.seeRow("Regions", /^\d+ V2 txn orders\/5 up to V2 txn last key /);

@@ -2,13 +2,14 @@
 
 import assert from "node:assert/strict";
 import { until } from "./demo.mjs";
+import { pick } from "./person.mjs";
 
 /** No double holds it. */
 const LEASE = "9007199254740995";
 
 async function previewImport(tab, buffer) {
   await tab.press("Import");
-  await tab.front.getByLabel("File").setInputFiles({ name: "keys.json", mimeType: "application/json", buffer });
+  await pick(tab.front.getByLabel("File"), { name: "keys.json", mimeType: "application/json", buffer });
   await tab.press("Preview");
 }
 

@@ -6,6 +6,7 @@ import { readFile } from "node:fs/promises";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 import { PATIENCE_MS } from "./demo.mjs";
+import { choose, type } from "./person.mjs";
 
 export const WIDE = { width: 1360, height: 860 };
 export const PHONE = { width: 390, height: 800 };
@@ -46,7 +47,7 @@ export class Tab {
 
   async open(name, params = {}) {
     const hash = `#/${name}?${new URLSearchParams({ ...params, visit: performance.now() })}`;
-    await this.leave(() => this.page.evaluate((to) => (location.hash = to), hash));
+    await this.leave(() => this.page.goto(new URL(hash, this.page.url()).href));
   }
 
   /** Does what leads to another page, and waits for that. */
@@ -80,7 +81,11 @@ export class Tab {
   }
 
   type(label, text) {
-    return this.role("textbox", label).fill(text);
+    return type(this.front.getByLabel(label, { exact: true }).and(this.front.locator("input")).or(this.role("textbox", label)), text);
+  }
+
+  choose(label, option) {
+    return choose(this.role("combobox", label), option);
   }
 
   see(text) {

@@ -10,7 +10,8 @@ export function h(selector, ...children) {
     const element = SVG_TAGS.has(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
     const attributes = children[0]?.constructor === Object ? children.shift() : {};
     for (const [name, value] of Object.entries(attributes)) {
-        if (PROPERTIES.includes(name)) element[name] = value;
+        // A handler's result is dropped, because false would cancel the event.
+        if (PROPERTIES.includes(name)) element[name] = value instanceof Function ? (event) => void value(event) : value;
         else if (isPresent(value)) setAttribute(element, name, value);
     }
     element.classList.add(...classes);

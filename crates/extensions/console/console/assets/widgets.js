@@ -155,15 +155,17 @@ export function dialog({ title, verb, tone = "primary", dismiss = "Cancel", subm
     fill(document.getElementById("toast"));
     document.body.append(element);
     element.showModal();
-    element.onclose = () => close(false);
-    element.oninput = ({ target }) => target.matches("textarea") && element.toggleAttribute("data-typed", true);
-    element.oncancel = (event) => {
+    const cancel = (event) => {
         if (!element.hasAttribute("data-typed")) return;
         event.preventDefault();
         if (window.confirm("Discard what you have typed?")) close(false);
     };
+    // Listeners, because a handler such as `onkeydown` cancels its event by returning false.
+    element.addEventListener("close", () => close(false));
+    element.addEventListener("input", ({ target }) => target.matches("textarea") && element.toggleAttribute("data-typed", true));
+    element.addEventListener("cancel", cancel);
     // The event `cancel` can't be refused twice in a row.
-    element.onkeydown = (event) => event.key === "Escape" && element.oncancel(event);
+    element.addEventListener("keydown", (event) => event.key === "Escape" && cancel(event));
     return promise;
 }
 
