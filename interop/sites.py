@@ -102,7 +102,7 @@ class World:
         self.running[name] = spawn(line, self.home / f"{name}.log")
 
     def start_parent(self) -> None:
-        self.start("hq", self.port, "--listen-client-urls", f"http://127.0.0.1:{self.port},https://127.0.0.1:{self.port + 2}",
+        self.start("hq", self.port, "--listen-client-urls", f"http://127.0.0.1:{self.port},https://0.0.0.0:{self.port + 2}",
                    "--cert-file", self.home / "hq.pem", "--key-file", self.home / "hq.key",
                    "--trusted-ca-file", self.home / "ca.pem", "--client-cert-auth")
 

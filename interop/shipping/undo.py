@@ -149,7 +149,7 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
     run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=ann",
         "-addext", "basicConstraints=critical,CA:FALSE", "-addext", "extendedKeyUsage=clientAuth", "-keyout", ann_key, "-out", ann)
     # As under kubeadm, authentication is off, and an operator has a certificate.
-    store = [f"--archive-to={archive}", f"--listen-client-urls=http://127.0.0.1:2379,{SECURE}", f"--advertise-client-urls={SECURE}",
+    store = [f"--archive-to={archive}", "--listen-client-urls=http://127.0.0.1:2379,https://0.0.0.0:2479", f"--advertise-client-urls={SECURE}",
              f"--cert-file={home}/cert.pem", f"--key-file={home}/key.pem", f"--trusted-ca-file={ann}", "--client-cert-auth"]
     as_ann = [etcdctl, "--command-timeout=60s", "--dial-timeout=60s", f"--endpoints={SECURE}", f"--cacert={home}/cert.pem",
               f"--cert={ann}", f"--key={ann_key}"]

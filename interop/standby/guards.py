@@ -25,12 +25,14 @@ def rehearsal(both: Clusters, _: Load) -> None:
     spare = ("127.0.0.2", both.ports[0])
     tls = [f"--cacert={both.home}/ca.pem", f"--cert={both.home}/peer.pem", f"--key={both.home}/peer.key"]
     has_v2 = both.minor < 6
+    # With --client-cert-auth, a plain port on loopback may only accompany TLS on the network. Nothing dials that port.
+    own = f"--listen-client-urls={both.url(standby)},https://0.0.0.0:0"
 
     def start_etcd() -> None:
         both.start([0], *STRICT, f"--listen-client-urls={both.url(0)},{secure}", f"--advertise-client-urls={secure}", *["--enable-v2"] * has_v2)
 
     def start_standby(*flags: str) -> None:
-        both.start([standby], f"--listen-takeover-urls={secure},http://{spare[0]}:{spare[1]}", *flags)
+        both.start([standby], own, f"--listen-takeover-urls={secure},http://{spare[0]}:{spare[1]}", *flags)
 
     def says(text: str, *flags: str) -> None:
         until(lambda: text in both.ctl(*tls, "standby", "take-over", *["--accept=v2-store"] * has_v2, *flags), text)
@@ -62,7 +64,7 @@ def rehearsal(both: Clusters, _: Load) -> None:
     take_over()
     # A finished member would not leave etcd's address.
     both.kill([standby])
-    both.start([standby], *STRICT, f"--listen-client-urls={both.url(standby)},{secure}")
+    both.start([standby], *STRICT, f"{own},{secure}")
     until(lambda: "has no --listen-takeover-urls" in both.ctl(*tls, "standby", "go-back", "--start-hook=false", "--timeout=1s"), "the refusal")
     assert "Returning" not in both.ctl("standby", "status")
     both.kill([standby])

@@ -105,6 +105,9 @@ mod releases;
 #[path = "programs/restore_flags.rs"]
 mod restore_flags;
 #[cfg(test)]
+#[path = "programs/root_password.rs"]
+mod root_password;
+#[cfg(test)]
 #[path = "programs/runbooks.rs"]
 mod runbooks;
 #[cfg(test)]

@@ -33,7 +33,9 @@ pub use config::{
 };
 pub use identity::identity;
 pub use in_force::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, quota_text};
-pub use initial_auth::{INITIAL_AUTH_IS_OFF, next_initial_change};
+pub use initial_auth::{
+    INITIAL_AUTH_IS_OFF, asks_for_auth, next_initial_change, unmet_auth_requirement,
+};
 pub use quorate_etcd_disk::identity::{
     InitialClusterError, later_member_id, replacement_id, same_urls,
 };

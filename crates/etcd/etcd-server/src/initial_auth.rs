@@ -8,7 +8,9 @@ use quorate_etcd_kv::{
     Command,
     auth::{AuthChange, Caller, ROOT},
 };
-use quorate_etcd_member::{INITIAL_AUTH_IS_OFF, next_initial_change};
+use quorate_etcd_member::{
+    INITIAL_AUTH_IS_OFF, asks_for_auth, next_initial_change, unmet_auth_requirement,
+};
 
 use crate::{members, shared::Shared};
 
@@ -21,7 +23,7 @@ pub(crate) fn due(shared: &Shared) -> Option<Command> {
     let has_served = members::list(shared).iter().any(|member| !member.client_ur_ls.is_empty());
     let reader = shared.state.reader.load();
     let is_new = !has_served && reader.revision() == 1;
-    let change = next_initial_change(reader.auth(), has_served).map(Command::from);
+    let change = next_initial_change(&shared.config, reader.auth(), has_served).map(Command::from);
     change.or_else(|| due_for_tikv(shared).filter(|_| is_new))
 }
 
@@ -35,6 +37,16 @@ pub(crate) fn due_for_tikv(shared: &Shared) -> Option<Command> {
         .then(|| Command::By(Caller::certified(ROOT), Box::new(AuthChange::TikvAuth(true).into())))
 }
 
+/// The reason why this member, which has caught up, will not begin to serve.
+pub(crate) fn refusal(shared: &Shared) -> Option<String> {
+    let readiness = &shared.readiness;
+    let is_starting = is_asked(shared) && !readiness.serves() && readiness.has_caught_up();
+    if !is_starting || due(shared).is_some() {
+        return None;
+    }
+    unmet_auth_requirement(&shared.config, shared.state.reader.load().auth())
+}
+
 /// Warns if a member that has no change due will serve without authentication.
 pub(crate) fn warn_if_off(shared: &Shared) {
     if is_asked(shared) && !shared.state.reader.load().auth().is_enabled() {
@@ -44,5 +56,5 @@ pub(crate) fn warn_if_off(shared: &Shared) {
 
 /// A witness has no users.
 fn is_asked(shared: &Shared) -> bool {
-    shared.config.has_initial_auth && !shared.host.identity.me.is_witness()
+    asks_for_auth(&shared.config) && !shared.host.identity.me.is_witness()
 }

@@ -7,7 +7,7 @@
 //! 1. a linearizable read of its own has completed, so it has applied all that was committed when
 //!    it started (under certified commits, that must have its certificate too),
 //! 2. the log has the [`directories`] of the initial members that it has met,
-//! 3. authentication is on, if [`initial_auth`] is to turn it on, and
+//! 3. authentication is on, if [`initial_auth`] is to turn it on or requires it, and
 //! 4. the member list shows its name and client URLs, from which clients take their endpoints.
 //!
 //! Until then a request waits for [`cluster_ready_wait`](crate::ServerConfig::cluster_ready_wait),
@@ -86,7 +86,7 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
         && shared.readiness.has_caught_up()
         && initial_auth::due(shared).is_some()
     {
-        "it is enabling authentication, as --initial-auth asks".to_owned()
+        "it is enabling authentication".to_owned()
     } else if status.leader().is_some() {
         format!("it has applied the log up to index {}", status.applied())
     } else if let Some(count) = initial_members(shared) {
@@ -197,6 +197,9 @@ fn raise_level(shared: &Arc<Shared>) {
 /// Proposes the changes of `--initial-auth` one by one, and then publishes.
 fn enable_auth(shared: &Arc<Shared>) {
     let Some(command) = initial_auth::due(shared) else {
+        if initial_auth::refusal(shared).is_some() {
+            return shared.readiness.is_busy.store(false, SeqCst);
+        }
         initial_auth::warn_if_off(shared);
         return publish_attributes(shared);
     };

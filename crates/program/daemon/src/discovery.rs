@@ -55,6 +55,16 @@ impl Discovery {
         if self.endpoints.is_empty() != self.token.is_empty() {
             return Err("--discovery-token and --discovery-endpoints go together".into());
         }
+        let asks_for_tls = |flag: &String| match flag.split_once('=') {
+            Some(("--cacert" | "--cert", file)) => !file.is_empty(),
+            Some(("--insecure-transport", value)) => values::boolean(value) == Ok(false),
+            Some(_) | None => false,
+        };
+        if self.endpoints.contains("http://") && self.client_flags.iter().any(asks_for_tls) {
+            return Err("the --discovery-* flags ask for TLS, but --discovery-endpoints has an \
+                        http URL: write https:// in its place, or remove those flags"
+                .into());
+        }
         Ok(())
     }
 

@@ -21,7 +21,7 @@ fn flag_names_are_unique() {
 
 #[test]
 fn stray_variable_stops_the_start_only_if_a_protection_would_be_lost() {
-    let tls = "--cert-file c --key-file k";
+    let tls = "--cert-file c --key-file k --listen-metrics-urls https://127.0.0.1:1";
     for (line, name, value, is_refused) in [
         ("", "ETCD_CERTFILE", "client.pem", false),
         ("", "ETCD_PEER_KEYFILE", "client.key", false),

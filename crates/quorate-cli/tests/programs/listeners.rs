@@ -100,13 +100,22 @@ impl Site {
         TlsConfig { identity, trusted_ca_file: Some(self.path("ca")), ..TlsConfig::default() }
     }
 
+    /// Gives each port the TLS flags that a member accepts with these URLs.
     pub(crate) fn start(&self, name: &str, clients: &str, peers: &str, more: &str) -> Program {
-        let urls = url_flags(clients, peers);
-        let words = self.words(&format!(
-            "server --name {name} --data-dir @/{name} {urls} --client-cert-auth
-             --cert-file @/member --key-file @/member --trusted-ca-file @/ca --client-crl-file @/crl
-             --peer-cert-file @/member --peer-key-file @/member --peer-trusted-ca-file @/ca --peer-crl-file @/crl {more}"
-        ));
+        let mut flags = url_flags(clients, peers);
+        if clients.contains("s://") {
+            flags += " --client-cert-auth --cert-file @/member --key-file @/member
+                       --trusted-ca-file @/ca --client-crl-file @/crl";
+        }
+        // A plain port on loopback may only accompany TLS on the network. No test dials that port.
+        if clients.contains("s://") && clients.contains("http://") {
+            flags = format!("{flags} --listen-client-urls {clients},https://0.0.0.0:0");
+        }
+        if peers.contains("s://") || self.path(name).exists() {
+            flags += " --peer-cert-file @/member --peer-key-file @/member
+                       --peer-trusted-ca-file @/ca --peer-crl-file @/crl";
+        }
+        let words = self.words(&format!("server --name {name} --data-dir @/{name} {flags} {more}"));
         Program::start(&borrowed(&words))
     }
 
@@ -289,6 +298,8 @@ fn plain_member_and_tls_member_form_a_cluster() {
     let a = format!("http://127.0.0.1:{port}");
     let b = format!("https://127.0.0.1:{}", port + 1);
     let more = format!("--initial-cluster a={a},b={b}");
+    // Only a member that exists already may have peer certificates and a plain URL.
+    lines_until(&mut site.start("a", "unix://@/plain", &a, &more).stderr, "serving client traffic");
     let _members =
         [site.start("a", "unix://@/plain", &a, &more), site.start("b", CLIENT, &b, &more)];
     assert_eq!(ctl_at_last(&site.words("unix://@/plain")[0], &["put", "key", "value"]), "OK\n");

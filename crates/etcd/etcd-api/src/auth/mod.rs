@@ -17,7 +17,7 @@ pub(crate) mod tokens;
 use std::{sync::Arc, time::Duration};
 
 pub use jwt::{Jwt, JwtError};
-pub use passwords::PASSWORD_BYTES_MAX;
+pub use passwords::{PASSWORD_BYTES_MAX, hash_password};
 
 /// Authentication settings. Names and defaults are etcd's.
 #[derive(Clone, Debug)]
@@ -32,6 +32,17 @@ pub struct AuthSettings {
     pub password_chars_min: u8,
     /// Whether a caller without a token is identified by its certificate's common name.
     pub client_cert_auth: bool,
+    /// With it, the member does not start to serve while authentication is off.
+    pub requirement: Option<AuthRequirement>,
+}
+
+/// A variable of etcd's container images that asks for authentication.
+#[derive(Clone, Debug)]
+pub struct AuthRequirement {
+    /// Its name, for messages.
+    pub variable: &'static str,
+    /// The hash of the password with which a new cluster gets `root`.
+    pub root_hash: Option<bytes::Bytes>,
 }
 
 impl Default for AuthSettings {
@@ -42,6 +53,7 @@ impl Default for AuthSettings {
             bcrypt_cost: 10,
             password_chars_min: 0,
             client_cert_auth: false,
+            requirement: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use aws_lc_rs::hmac;
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
@@ -13,6 +14,12 @@ use crate::backend::ServerError;
 
 /// The maximum password length: bcrypt ignores the rest.
 pub const PASSWORD_BYTES_MAX: usize = 72;
+
+/// Hashes a new password as etcd does. It blocks for a time that doubles with each step of `cost`.
+pub fn hash_password(password: &[u8], cost: u32) -> Result<Bytes, ServerError> {
+    let parts = bcrypt::hash_with_salt(password, cost, random()?).map_err(internal)?;
+    Ok(parts.format_for_version(bcrypt::Version::TwoA).into())
+}
 
 /// The pairs of hash and password that were verified, digested under a key that only this process
 /// has.

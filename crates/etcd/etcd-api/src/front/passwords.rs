@@ -13,8 +13,7 @@ use super::Front;
 use crate::{
     auth::{
         guesses::Guesser,
-        passwords::{PASSWORD_BYTES_MAX, internal},
-        random,
+        passwords::{PASSWORD_BYTES_MAX, hash_password, internal},
     },
     backend::ServerError,
 };
@@ -39,9 +38,7 @@ pub(crate) async fn hash(
         return Err(AuthError::PasswordTooLong.into());
     }
     let cost = front.settings.auth.bcrypt_cost;
-    let salt = random()?;
-    let parts = aside(front, move || bcrypt::hash_with_salt(&*password, cost, salt)).await?;
-    Ok(parts.map_err(internal)?.format_for_version(bcrypt::Version::TwoA).into())
+    aside(front, move || hash_password(password.as_bytes(), cost)).await?
 }
 
 /// Checks a password against a hash. Without a hash it fails in the same time, so that timing does

@@ -75,6 +75,12 @@ impl Handle {
         self.0.readiness.announce(Waiter::Call(Box::new(|_| announce())));
     }
 
+    /// The reason why this member must stop instead of serving: a variable requires
+    /// authentication, which is off.
+    pub fn unmet_auth_requirement(&self) -> Option<String> {
+        crate::initial_auth::refusal(&self.0)
+    }
+
     /// Whether clients are served: this member has caught up since its start, and since its last
     /// pause.
     pub fn serves(&self) -> bool {

@@ -17,8 +17,10 @@ mod configured_member;
 mod consensus;
 mod effective;
 pub mod help;
+mod images;
 mod modes;
 pub mod of_etcd;
+mod plain_listeners;
 mod post_quantum;
 mod settings;
 pub mod table;
@@ -120,7 +122,8 @@ pub fn read(
         return Ok(Action::Help(if is_short { help::short() } else { help::long(program) }));
     }
     let otel = OtelVariables::of(&environment);
-    let environment = etcd_variables(environment)?;
+    let mut environment = etcd_variables(environment)?;
+    let image = images::AuthVariables::take(&mut environment);
     for flag in table::flags() {
         let name = variable(flag.name);
         if environment.get(&name).is_some_and(|value| !value.is_empty()) {
@@ -141,11 +144,21 @@ pub fn read(
             draft.origins.note("config-file", path, place);
             apply_file(&mut draft, Path::new(path), &given, &environment)?;
         }
+        // A unit's `--config-file=$FILE`, with the variable unset.
+        None if environment.is_empty()
+            && given.value("config-file").is_some()
+            && given.values.len() == 1 =>
+        {
+            return Err("--config-file is empty, and nothing else is set: name the file, or \
+                        leave the flag out"
+                .to_owned());
+        }
         None => apply_given(&mut draft, &given, &environment)?,
     }
     if given.version {
         return Ok(Action::Version(draft.reported_version));
     }
+    draft.auth.requirement = image.requirement(&draft.auth)?;
     draft.finish(otel).map(|settings| Action::Serve(Box::new(settings)))
 }
 
@@ -165,8 +178,8 @@ fn etcd_variables(
     environment: Vec<(OsString, OsString)>,
 ) -> Result<BTreeMap<String, String>, String> {
     let ours = environment.into_iter().filter_map(|(name, value)| {
-        let name = name.into_string().ok().filter(|name| name.starts_with("ETCD_"))?;
-        Some((name, value))
+        let name = name.into_string().ok()?;
+        (name.starts_with("ETCD_") || name == images::ALLOW_NONE).then_some((name, value))
     });
     ours.map(|(name, value)| match value.into_string() {
         Ok(value) => Ok((name, value)),
@@ -186,6 +199,15 @@ fn apply_file(
     for (loss, text) in &file.unused {
         draft.unused(*loss, text.clone())?;
     }
+    if file.settings.is_empty() {
+        let refusal = format!(
+            "--config-file {}: it sets nothing, so a new cluster without TLS would start in \
+             default.etcd: put its content back, or leave the flag out",
+            path.display()
+        );
+        let notes = file.unused.into_iter().map(|(_, text)| text);
+        return Err([refusal].into_iter().chain(notes).collect::<Vec<_>>().join("\n"));
+    }
     for Setting { flag, value, items, place, .. } in file.settings.values() {
         match apply(draft, flag, value, place) {
             Err(problem) if file.is_dormant(flag.name) => draft.warnings.push(problem),
@@ -196,7 +218,10 @@ fn apply_file(
             names.clone_from(items);
         }
     }
-    let in_force = |flag: &str| file.settings.get(flag).map(|setting| &*setting.value);
+    let in_force = |flag: &str| match flag {
+        "config-file" => path.to_str(),
+        _ => file.settings.get(flag).map(|setting| &*setting.value),
+    };
     for (name, value) in environment {
         if !value.is_empty() && table::flags().all(|flag| variable(flag.name) != *name) {
             unknown_variable(draft, (name, value), in_force)?;
@@ -227,15 +252,11 @@ fn unknown_variable<'v>(
     (name, value): (&str, &str),
     in_force: impl Fn(&str) -> Option<&'v str>,
 ) -> Result<(), String> {
-    let loss = Protects::of_unknown_variable(name.trim_start_matches("ETCD_"), value, in_force);
-    // Some images of etcd offer these. Their names resemble those of other passwords.
-    let hint = if matches!(name, "ETCD_ROOT_PASSWORD" | "ETCD_ROOT_PASSWORD_FILE") {
-        ", so it does not turn authentication on; add the user and role `root`, and run \
-         `quorate ctl auth enable`"
-            .to_owned()
-    } else {
-        table::suggestion(name, variable)
-    };
+    let (loss, hint) = images::stake(name, value, &in_force).unwrap_or_else(|| {
+        // Bitnami's image writes the variables with `CFG_` into a configuration file.
+        let wrong = name.trim_start_matches("ETCD_").trim_start_matches("CFG_");
+        (Protects::of_unknown_variable(wrong, value, in_force), table::suggestion(name, variable))
+    });
     draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
 }
 
@@ -353,5 +374,7 @@ fn allowed_names<'d>(draft: &'d mut Draft, flag: &str) -> Option<&'d mut Vec<Str
     }
 }
 
+#[cfg(test)]
+mod protection_tests;
 #[cfg(test)]
 mod tests;

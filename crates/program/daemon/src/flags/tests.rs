@@ -11,20 +11,20 @@ use quorate_etcd_server::AutoCompaction;
 
 use super::{Action, Settings, read};
 
-fn asked(line: &str, variables: &[(&str, &str)]) -> Result<Action, String> {
+pub(super) fn asked(line: &str, variables: &[(&str, &str)]) -> Result<Action, String> {
     let arguments = line.split_whitespace().map(Into::into).collect();
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
     read("etcd", arguments, variables)
 }
 
-fn settings(line: &str) -> Settings {
+pub(super) fn settings(line: &str) -> Settings {
     match asked(line, &[]) {
         Ok(Action::Serve(settings)) => *settings,
         other => panic!("{line}: {other:?}"),
     }
 }
 
-fn problem(line: &str) -> String {
+pub(super) fn problem(line: &str) -> String {
     asked(line, &[]).expect_err(line)
 }
 
@@ -124,33 +124,16 @@ fn tls_is_for_https_urls_and_as_etcd_has_it() {
         (made.directory, made.hosts),
         ("d/fixtures/client".into(), vec!["127.0.0.1".into()])
     );
-    let unused = settings("--cert-file c --key-file k");
-    assert!(unused.tls.client.is_none() && unused.warnings[0].contains("not used"));
     let mixed = "--listen-peer-urls http://127.0.0.1:1,https://127.0.0.1:2 --peer-auto-tls";
     assert_eq!(settings(mixed).server.listen_peer, ["127.0.0.1:1", "https://127.0.0.1:2"]);
     let plain = "--listen-peer-urls http://127.0.0.1:1 --initial-advertise-peer-urls https://a:1";
     assert!(settings(plain).warnings.iter().any(|warning| warning.contains("https://a:1")));
-    let dials = settings("--peer-cert-file c --peer-key-file k").tls.peer.unwrap();
-    assert!(dials.config.client_identity.is_some() && dials.open().unwrap().is_none());
-    let legacy = settings("--cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA").warnings;
+    let legacy = format!("{client} --auto-tls --cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA");
+    let legacy = settings(&legacy).warnings;
     assert!(legacy[0].contains("TLS_RSA_WITH_AES_128_CBC_SHA"));
     let both = "--listen-peer-urls https://127.0.0.1:1 --initial-advertise-peer-urls https://a:1 \
                 --peer-auto-tls --peer-cert-allowed-cn a --peer-cert-allowed-hostname b";
     assert!(problem(both).contains("--peer-cert-allowed-cn"));
-}
-
-#[test]
-fn root_password_of_an_image_is_answered_with_the_commands() {
-    for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
-        let Ok(Action::Serve(settings)) = asked("", &[(name, "secret")]) else {
-            panic!("not taken")
-        };
-        let [warning] = &settings.warnings[..] else { panic!("{:?}", settings.warnings) };
-        assert!(
-            warning.contains("ctl auth enable") && !warning.contains("did you mean"),
-            "{warning}"
-        );
-    }
 }
 
 #[test]

@@ -34,14 +34,14 @@ pub(super) struct TlsDraft {
 
 /// The kind of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Port {
+pub(super) enum Port {
     Client,
     Peer,
 }
 
 impl Port {
     /// The prefix of its flags.
-    fn prefix(self) -> &'static str {
+    pub(super) fn prefix(self) -> &'static str {
         if self == Self::Peer { "peer-" } else { "" }
     }
 
@@ -65,18 +65,17 @@ impl Draft {
     /// # Errors
     /// A message that names the flags.
     pub(super) fn tls(&mut self, data_dir: &Path) -> Result<TlsPlans, String> {
-        let lists = [
-            &self.listen_client_urls,
-            &self.listen_client_http_urls,
-            &self.listen_takeover_urls,
-            &self.listen_metrics_urls,
-        ];
+        let lists =
+            [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_takeover_urls];
         let client_urls = lists.map(Vec::as_slice).concat();
         let peer_urls = self.listen_peer_urls.clone();
         self.warn_of_peer_schemes();
         self.check_requirements()?;
         let mut client = self.plan(Port::Client, &client_urls, data_dir)?;
         let mut peer = self.plan(Port::Peer, &peer_urls, data_dir)?;
+        if client.is_none() && peer.is_none() {
+            self.check_policy_has_use()?;
+        }
         let endorsement = endorsement_check(&self.consensus.root_file)?;
         for (plan, draft) in [(&mut client, &self.client_tls), (&mut peer, &self.peer_tls)] {
             let Some(TlsPlan { config, .. }) = plan else { continue };
@@ -149,26 +148,13 @@ impl Draft {
     ) -> Result<Option<TlsPlan>, String> {
         let prefix = port.prefix();
         let name = port.name();
-        let draft = if port == Port::Peer { &self.peer_tls } else { &self.client_tls };
+        let draft = if port == Port::Peer { &self.peer_tls } else { &self.client_tls }.clone();
         let identity = draft.identity(prefix)?;
+        self.check_plain_listeners(port, urls)?;
+        let plain = urls.iter().find(|url| !is_secure(url));
+        let metrics = self.listen_metrics_urls.iter().filter(|_| port == Port::Client);
+        let urls: Vec<_> = urls.iter().chain(metrics).cloned().collect();
         let Some(url) = urls.iter().find(|url| is_secure(url)) else {
-            if draft.requires_client_cert {
-                let text = format!(
-                    "--{prefix}client-cert-auth is set, and no --listen-{name}-urls is https, so \
-                     anybody could connect: give an https URL, or remove the flag"
-                );
-                // A port moves to TLS in steps, and gets its certificate before its URLs.
-                if port != Port::Peer && identity.is_none() && !draft.is_self_signed {
-                    return Err(text);
-                }
-                self.warnings.push(text);
-            }
-            if identity.is_some() || draft.is_self_signed {
-                let unless = if port == Port::Peer { ", except to dial https peers" } else { "" };
-                self.warnings.push(format!(
-                    "no --listen-{name}-urls is https: the certificates are not used{unless}"
-                ));
-            }
             let has_files = identity.is_some()
                 || draft.is_self_signed
                 || !draft.client_cert_file.is_empty()
@@ -183,7 +169,7 @@ impl Draft {
                 "--{prefix}cert-allowed-cn and --{prefix}cert-allowed-hostname exclude each other"
             ));
         }
-        if let Some(plain) = urls.iter().find(|url| !is_secure(url)) {
+        if let Some(plain) = plain {
             self.warnings.push(format!("{plain} is served without TLS, and without certificates"));
         }
         let is_self_signed = draft.is_self_signed && identity.is_none();
@@ -197,10 +183,11 @@ impl Draft {
                 "TLS key/cert (--{prefix}cert-file, --{prefix}key-file) must be provided for {name} url {url} with HTTPS scheme"
             ));
         }
-        if draft.requires_client_cert && draft.trusted_ca_file.is_empty() {
-            return Err(format!(
-                "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file to verify certificates"
-            ));
+        let crl_flag = (!draft.crl_file.is_empty()).then_some("peer-crl-file");
+        if let Some(flag) = draft.demanding_flag(port).or(crl_flag)
+            && draft.trusted_ca_file.is_empty()
+        {
+            return Err(format!("--{flag} needs --{prefix}trusted-ca-file to verify certificates"));
         }
         let client_identity = draft.client_identity();
         let checks_address = port == Port::Peer && !is_self_signed && !draft.skips_address;

@@ -9,6 +9,7 @@ use quorate_cli_common::flags::{human, values};
 
 use super::{
     config_file::keys,
+    images::PASSWORD_NAMES,
     settings::Draft,
     table::{self, Flag, Protects},
 };
@@ -54,13 +55,13 @@ impl Protects {
         };
         let flags = table::flags().map(|flag| (flag.name, stake(flag)));
         let keys = keys::protecting().filter(|(key, _)| table::find(key).is_none());
-        Self::of_similar(wrong, flags.chain(keys))
+        Self::of_similar(wrong, flags.chain(keys).chain(PASSWORD_NAMES))
     }
 
     /// The stake of the unknown name `wrong`: that of the setting that it resembles.
     pub fn of_name(wrong: &str) -> Self {
         let flags = table::flags().map(|flag| (flag.name, flag.protects));
-        Self::of_similar(wrong, flags.chain(keys::protecting()))
+        Self::of_similar(wrong, flags.chain(keys::protecting()).chain(PASSWORD_NAMES))
     }
 
     /// The same for a value of false, which matters only to a switch that is on by default.

@@ -254,8 +254,14 @@ impl Server {
         let counters = Arc::clone(&metrics);
         let mut links = directories::RollbackLinks::new(&settings.server.data_dir, handle.clone());
         links.tick();
+        let starting = handle.clone();
+        let failures = exit.clone();
         let tasks = spawn(exit, "tasks", move || {
             let tick = || {
+                if let Some(refusal) = starting.unmet_auth_requirement() {
+                    // The receiver is gone only if the process is already exiting.
+                    let _ = failures.send(ProcessEvent::Failed(anyhow::Error::msg(refusal)));
+                }
                 links.tick();
                 for tick in &tickers {
                     tick();

@@ -45,14 +45,18 @@ pub(super) fn run(mut flags: Flags) -> Result<(), CliError> {
     if let Some(wrong) = endpoints.iter().find(|it| !is_tcp(it) || !has_port(without_scheme(it))) {
         return Err(CliError::Usage(format!("--endpoints: {wrong:?} is not HOST:PORT")));
     }
+    if flags.trusted_ca_file.is_some() && flags.addresses.server_name().is_none() {
+        return Err(CliError::Usage(
+            "--trusted-ca-file verifies only the endpoints of --discovery-srv, and no client: \
+             remove it, and let the members require certificates"
+                .to_owned(),
+        ));
+    }
     logging::start(&LogConfig::default())?;
     let runtime = runtime()?;
     let served = runtime.block_on(async {
         if let Some(domain) = flags.addresses.server_name() {
             endpoints = verified(&endpoints, &domain, flags.trusted_ca_file.clone()).await?;
-        } else if flags.trusted_ca_file.is_some() {
-            let warning = "--trusted-ca-file verifies only the endpoints of --discovery-srv";
-            tracing::warn!(warning, "a setting has no effect");
         }
         let stop = stop_signal()?;
         let listener = quorate_rpc::server::tcp_listener(listen);

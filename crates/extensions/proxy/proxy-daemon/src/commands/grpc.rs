@@ -154,10 +154,6 @@ fn listen_config(flags: &Flags, address: SocketAddr) -> Result<ListenConfig, Cli
     let mut cipher_suites = flags.listen_cipher_suites.clone();
     cipher_suites.retain(|suite| !suite.is_empty());
     if !flags.serves_tls() {
-        if !cipher_suites.is_empty() || version_max.is_some() {
-            let warning = "without --cert-file or --auto-tls, clients are served without TLS";
-            tracing::warn!(warning, "a setting has no effect");
-        }
         return Ok(ListenConfig { listen: vec![ListenAddress::Tcp(address)], ..config });
     }
     let policy = Policy { version_min, version_max, cipher_suites, ..Policy::default() };

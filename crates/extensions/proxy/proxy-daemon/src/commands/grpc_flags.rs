@@ -222,9 +222,23 @@ impl Flags {
         if self.metrics_addr.starts_with("https:") && !self.serves_tls() {
             return Err("an https --metrics-addr needs --cert-file and --key-file".to_owned());
         }
+        let is_plain = |endpoint: &String| endpoint.starts_with("http://");
+        if (self.cacert.is_some() || self.cert.is_some())
+            && self.addresses.endpoints.iter().any(is_plain)
+        {
+            return Err("--cacert or --cert is set, but --endpoints has an http URL: write \
+                        https:// in its place, or remove the TLS flags"
+                .to_owned());
+        }
+        let restricts = self.listen_cipher_suites.iter().any(|suite| !suite.is_empty());
         match self.tls_versions()? {
             (Some(min), Some(max)) if min > max => {
                 Err("--tls-min-version is above --tls-max-version".to_owned())
+            }
+            (min, _) if (restricts || min > Some(TlsVersion::Tls12)) && !self.serves_tls() => {
+                Err("--listen-cipher-suites and --tls-min-version need --cert-file and \
+                     --key-file, or --auto-tls: clients would be served without TLS"
+                    .to_owned())
             }
             _ => Ok(()),
         }

@@ -314,7 +314,11 @@ fn stores_run_from_configuration_files_and_join_only_with_a_peer_certificate() {
     assert_eq!(certified(store_port, "raw put key value"), "OK\n");
 
     let stranger = Machine::new();
-    let flags = site.words(&format!("--tikv-join={seed} --peer-trusted-ca-file=@/ca")).join(" ");
+    let peer = stranger.peer_url().replace("http:", "https:");
+    let flags = format!(
+        "--tikv-join={seed} --peer-auto-tls --listen-peer-urls={peer} \
+         --initial-advertise-peer-urls={peer}"
+    );
     let _stranger = stranger.start(&flags);
     wait_logged(&stranger.log(), "no member confirms this store");
     assert!(stranger.get("/readyz").starts_with("HTTP/1.1 503"));

@@ -135,9 +135,7 @@ pub(super) fn parse(text: &str, name: &str) -> Result<File, String> {
     let mut walk = Walk::new(name);
     match documents.first().map(|first| &first.value) {
         Some(Value::Map(entries)) => walk.block("", entries)?,
-        None | Some(Value::Null) => {
-            walk.note(Protects::Nothing, format!("{name}: it sets nothing"));
-        }
+        None | Some(Value::Null) => {}
         Some(_) => {
             return Err(format!(
                 "{name}:1: not a list of settings; each is written \"name: value\""

@@ -142,13 +142,13 @@ fn files_of_editors_and_templates_mean_the_same() {
     ] {
         let server = settings(text).server;
         assert_eq!((&*server.name, server.data_dir.to_str()), ("a", Some("d")), "{text}");
-        assert_eq!(server.snapshot_count, settings("# nothing").server.snapshot_count);
+        assert_eq!(server.snapshot_count, settings("name: a").server.snapshot_count);
     }
     for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
         let bytes: Vec<_> = "\u{feff}name: \u{e9}".encode_utf16().flat_map(bytes_of).collect();
         assert_eq!(started(&bytes, "", &[]).unwrap().server.name, "\u{e9}");
     }
-    assert_eq!(settings("name: a\nname:").server.name, "default");
+    assert_eq!(settings("name: a\nname:\ndata-dir: d").server.name, "default");
     assert_eq!(settings("initial-cluster-token: ''").server.initial_cluster_token, "");
 }
 
@@ -178,14 +178,15 @@ fn ignored_access_restriction_stops_the_start() {
     let same = [("ETCD_HOST_WHITELIST", "b, a"), ("ETCD_CLIENT_CERT_AUTH", "0")];
     assert_eq!(started(b"host-whitelist: a,b", "", &same).unwrap().warnings.len(), 2);
     settings(
-        "x-tls: &x {trusted-ca-file: ca}\npeer-transport-security: {<<: *x, ca-file: ca, odd: ''}",
+        "listen-peer-urls: https://127.0.0.1:2\nx-tls: &x {trusted-ca-file: ca, auto-tls: true}\n\
+         peer-transport-security: {<<: *x, ca-file: ca, odd: ''}",
     );
 }
 
 #[test]
 fn ignored_cluster_setting_stops_the_first_start() {
     for text in ["initial_cluster_state: existing", "discovery-config: {endpoints: [a]}"] {
-        assert!(problem(text).contains("which cluster"), "{text}");
+        assert!(problem(&format!("name: a\n{text}")).contains("which cluster"), "{text}");
     }
     let home = tempfile::tempdir().unwrap();
     let text = format!("data-dir: {}", home.path().display());
@@ -252,9 +253,22 @@ fn control_characters_are_refused_in_names_and_urls() {
 }
 
 #[test]
-fn client_certificates_without_an_https_url_are_refused() {
-    let refusal = problem("client-transport-security:\n  client-cert-auth: true\n");
-    assert!(refusal.contains("no --listen-client-urls is https"), "{refusal}");
+fn file_that_sets_nothing_is_refused() {
+    for text in [
+        "",
+        " \n\t\n",
+        "# name: a",
+        "\u{feff}",
+        "---\n",
+        "{}",
+        "null",
+        "name:\nclient-transport-security:\n  cert-file: ''",
+        "odd: 1",
+        "---\n---\nname: a",
+    ] {
+        assert!(problem(text).contains("it sets nothing"), "{text:?}");
+    }
+    assert!(started(&[0; 4096], "", &[]).is_err());
 }
 
 #[test]

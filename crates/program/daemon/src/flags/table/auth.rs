@@ -93,7 +93,8 @@ pub(super) const FLAGS: &[Flag] = &[
     .own(),
 ];
 
-/// Refuses `--initial-auth` where it would be dropped, or would lock everybody out.
+/// Refuses `--initial-auth`, or a variable like it, where it would be dropped or would lock
+/// everybody out.
 pub(in crate::flags) fn check_initial_auth(
     server: &ServerConfig,
     mode: Modes,
@@ -105,34 +106,35 @@ pub(in crate::flags) fn check_initial_auth(
                 .to_owned(),
         );
     }
-    let problem = if !server.has_initial_auth {
+    let variable = server.auth.requirement.as_ref().map(|it| it.variable);
+    let Some(name) = server.has_initial_auth.then_some("--initial-auth").or(variable) else {
         return Ok(());
-    } else if mode == Modes::JOINED_STORE {
+    };
+    let has_certificates = server.auth.client_cert_auth && server.requires_client_certs;
+    let problem = if mode == Modes::JOINED_STORE {
         "is for members: leave it out at a joined store"
     } else if server.features().has(quorate_duties::Feature::Standby) {
         "is not for a standby, which has its source's users: leave it out"
-    } else if !server.auth.client_cert_auth || !server.requires_client_certs {
+    } else if server.has_initial_auth && !has_certificates {
         "needs client TLS with --client-cert-auth, since root is known by its certificate"
     } else {
         return Ok(());
     };
-    Err(format!("--initial-auth {problem}"))
+    Err(format!("{name} {problem}"))
 }
 
 fn token(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     let mut parts = value.split(',');
     draft.auth.jwt = match parts.next() {
-        Some("simple" | "") => None,
-        Some("jwt") => Some(Arc::new(jwt(parts, &mut draft.warnings)?)),
+        Some("simple" | "") if parts.all(str::is_empty) => None,
+        Some("simple") => return Err("simple has no options; see --auth-token-ttl".to_owned()),
+        Some("jwt") => Some(Arc::new(jwt(parts)?)),
         _ => return Err("must begin with simple or jwt".to_owned()),
     };
     Ok(())
 }
 
-fn jwt<'v>(
-    parts: impl Iterator<Item = &'v str>,
-    warnings: &mut Vec<String>,
-) -> Result<Jwt, ValueError> {
+fn jwt<'v>(parts: impl Iterator<Item = &'v str>) -> Result<Jwt, ValueError> {
     let mut options = BTreeMap::new();
     for part in parts {
         let (name, value) =
@@ -151,18 +153,18 @@ fn jwt<'v>(
     let ttl = values::duration(options.remove("ttl").unwrap_or("5m"))?;
     let method = options.remove("sign-method").unwrap_or_default();
     if !options.is_empty() {
-        warnings.push(
-            "--auth-token has only the options sign-method, pub-key, priv-key and ttl".into(),
-        );
+        return Err("its only options are sign-method, pub-key, priv-key and ttl".to_owned());
     }
     Jwt::new(method, &public, &private, ttl).map_err(|error| error.to_string())
 }
 
-/// An out-of-range cost only gives a warning, because etcd starts with one too.
+/// A cost below the range only gives a warning, because the default then protects more.
 fn bcrypt_cost(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     let cost = values::number(value)?;
     if BCRYPT_COSTS.contains(&cost) {
         draft.auth.bcrypt_cost = cost;
+    } else if cost > *BCRYPT_COSTS.end() {
+        return Err("not from 4 to 31".to_owned());
     } else {
         let kept = draft.auth.bcrypt_cost;
         draft.warnings.push(format!("--bcrypt-cost {cost} is not from 4 to 31: using {kept}"));
