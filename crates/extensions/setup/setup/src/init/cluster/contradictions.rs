@@ -1,19 +1,23 @@
 //! Refuses a description that contradicts the directory's past or the running cluster.
 
+use std::path::Path;
+
 use quorate_description::reconcile;
 
 use super::{
     Act, Mode,
+    keys::ca_path,
     probe::{Answer, Cluster},
     steps::Situation,
 };
 use crate::init::hosts::Host;
 
 /// The error names the contradiction and a way out.
-pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
+pub(super) fn check(directory: &Path, situation: &Situation<'_>) -> Result<(), String> {
     check_past(situation)?;
     check_answers(situation)?;
     check_record(situation)?;
+    check_reused_names(directory, situation)?;
     check_skipped_rounds(situation)?;
     match (situation.act, &situation.seen.cluster) {
         (Act::Renew { .. }, _) | (Act::Restore { .. }, None) => Ok(()),
@@ -76,6 +80,34 @@ fn check_past(situation: &Situation<'_>) -> Result<(), String> {
     } else {
         Ok(())
     }
+}
+
+/// A certificate names only its user, so a retired user's would log in as the next of that name.
+fn check_reused_names(
+    directory: &Path,
+    Situation { before, next, seen, is_bootstrapped, .. }: &Situation<'_>,
+) -> Result<(), String> {
+    let trusted = &before.wanted.authorities;
+    // The user is still there if the steps that retire it have never run.
+    let is_deleted = |name: &str| {
+        *is_bootstrapped
+            && before.retired_users.iter().any(|it| it == name)
+            && seen.cluster.as_ref().is_none_or(|it| !it.access.users.contains_key(name))
+    };
+    for name in next.wanted.user_names().filter(|name| is_deleted(name)) {
+        let has_issued = |ca: &u64| ca_path(directory, *ca).join("clients").join(name).exists();
+        let other_way = match (1..=*trusted.end()).rev().find(has_issued) {
+            Some(ca) if ca < *trusted.start() => continue,
+            Some(ca) => format!(", or first rotate the CA until authorities no longer has {ca}"),
+            // A lost copy of the directory issued it, from a CA that this one cannot tell.
+            None => String::new(),
+        };
+        return Err(format!(
+            "{name} was retired, and its certificate would log in as the new user: choose another \
+             name{other_way}"
+        ));
+    }
+    Ok(())
 }
 
 fn check_answers(Situation { next, seen, .. }: &Situation<'_>) -> Result<(), String> {

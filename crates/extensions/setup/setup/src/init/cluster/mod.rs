@@ -264,7 +264,7 @@ fn update_by(
         is_bootstrapped,
         is_drill: false,
     };
-    contradictions::check(&situation).map_err(|why| refusal(directory, why))?;
+    contradictions::check(directory, &situation).map_err(|why| refusal(directory, why))?;
     warn(repository::check(directory, &before, &next, act).map_err(|why| refusal(directory, why))?);
 
     let mut editor = Editor { root: directory, changed: Vec::new() };

@@ -485,17 +485,9 @@ impl<'a> Writer<'a> {
 
     /// Applies the description unless it is in force, and warns of all that this takes away.
     fn give_rights(&mut self, access: &Access) {
-        let Situation { before, next, declared, .. } = *self.situation;
+        let Situation { next, declared, .. } = *self.situation;
         if !access.is_enabled {
             self.warn("Authentication is off, so any certificate may have added users: read `quorate ctl user list`.");
-        }
-        for name in
-            next.wanted.user_names().filter(|it| before.retired_users.iter().any(|old| old == it))
-        {
-            self.warn(&format!(
-                "{name} was retired. Its former certificates count again, unless the CA was \
-                 replaced since."
-            ));
         }
         let is_enforced = access.limits.as_ref().is_some_and(|it| it.tikv_auth);
         if self.mode() == Mode::Tikv && next.wanted.tikv_auth.is_none() && !is_enforced {

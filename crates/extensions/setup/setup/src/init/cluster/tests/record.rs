@@ -160,7 +160,11 @@ fn only_a_description_that_agrees_supersedes_a_change_and_its_ancestors() {
 fn directory_remembers_reused_names_and_last_prefixes() {
     let prod = Directory::new("a", Mode::Raft);
     for users in ["bob ex=/ex/", "ex", "bob ex", "bob ex other"] {
-        let seen = recording(&declared(&prod));
+        if users == "bob ex" {
+            restore_unseen(prod.edit(|it| it.authorities = 2..=2), None).unwrap();
+        }
+        let ca = *declared(&prod).record.authorities.keys().next().unwrap();
+        let seen = with_cas(recording(&declared(&prod)), ca, ca);
         set_users(&prod, users);
         prod.script(&Act::Update, seen).unwrap();
     }
@@ -268,7 +272,44 @@ fn superseding_copy_learns_the_retired_users_and_hosts() {
     set_users(&prod, "b");
     assert_has(&prod.run(&Act::Update, recording(&lost)), "the retired host b could act");
     set_users(&prod, "green");
-    assert_has(&warnings(&prod, &Act::Update, &recording(&lost)), "green was retired");
+    assert_has(&prod.run(&Act::Update, recording(&lost)), "green was retired");
+}
+
+#[test]
+fn retired_name_returns_only_after_its_ca_is_retired() {
+    let prod = Directory::new("a", Mode::Raft);
+    let apply = |users, shows, accepts| {
+        set_users(&prod, users);
+        prod.script(&Act::Update, with_cas(running("a"), shows, accepts))
+    };
+    let rotate = |authorities, shows, accepts| {
+        prod.edit(|it| it.authorities = authorities);
+        prod.script(&Act::Update, with_cas(running("a"), shows, accepts)).unwrap();
+    };
+    apply("bob", 1, 1).unwrap();
+    apply("ann", 1, 1).unwrap();
+    for users in ["bob", "bob=/other/"] {
+        assert_has(&apply(users, 1, 1).unwrap_err(), "authorities no longer has 1");
+    }
+    assert_has(&restore_unseen(&prod, None).unwrap_err(), "bob was retired");
+    rotate(1..=2, 1, 1);
+    assert_has(&apply("ann bob", 1, 2).unwrap_err(), "bob was retired");
+    apply("other", 1, 2).unwrap();
+    rotate(2..=2, 1, 2);
+    apply("bob", 2, 2).unwrap();
+    assert_has(&apply("ann", 2, 2).unwrap_err(), "authorities no longer has 2");
+}
+
+#[test]
+fn retirement_whose_steps_never_ran_can_be_taken_back() {
+    let prod = Directory::new("a", Mode::Raft);
+    for users in ["bob", "ann", "bob"] {
+        let mut seen = running("a");
+        let access = &mut seen.cluster.as_mut().unwrap().access;
+        access.users.entry("bob".to_owned()).or_default();
+        set_users(&prod, users);
+        prod.script(&Act::Update, seen).unwrap();
+    }
 }
 
 #[test]
