@@ -14,6 +14,7 @@ import { failures, monitoring } from "./cluster.mjs";
 import { Demo } from "./demo.mjs";
 import importFile from "./importfile.mjs";
 import keys from "./keys.mjs";
+import origins from "./origins.mjs";
 import overview from "./overview.mjs";
 import regions from "./regions.mjs";
 import selection from "./selection.mjs";
@@ -55,7 +56,7 @@ try {
   demo.load();
   await tab.start(browser, demo, options);
   await tab.page.goto(demo.console);
-  const steps = [keys, answers, selection, importFile, monitoring, overview, workload, clients, actions, regions, access, tenants, failures];
+  const steps = [keys, answers, selection, importFile, monitoring, overview, workload, clients, actions, regions, origins, access, tenants, failures];
   for (const [name, step] of steps.flatMap(Object.entries)) {
     if (name.match(options.only)) await run(name, step);
   }

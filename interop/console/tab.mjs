@@ -16,7 +16,7 @@ export function launch() {
     .map((dir) => `${dir}/chromium`)
     .find(existsSync);
   assert(executablePath, "chromium is not on PATH: install Debian's package chromium");
-  return chromium.launch({ executablePath, args: ["--disable-gpu"] });
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--host-resolver-rules=MAP site.test 127.0.0.1"] });
 }
 
 export class Tab {

@@ -58,7 +58,8 @@ class Server:
         response = self.connection.getresponse()
         lines = [json.loads(line) for line in response.read().splitlines()]
         lines = [{name: value for name, value in line.items() if name not in skipped} for line in lines]
-        headers = [response.getheader(name) for name in ("content-type", "access-control-allow-origin", "www-authenticate")]
+        # etcd also sends CORS headers for every origin, and Quorate only for those in --cors.
+        headers = [response.getheader(name) for name in ("content-type", "www-authenticate")]
         self.note(f"{method} {route} {body[:300]}", [response.status, headers, lines], own)
         return lines[0] if lines else None
 

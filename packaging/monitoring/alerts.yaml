@@ -134,7 +134,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The prefix {{ $labels.prefix }} of {{ $labels.job }} uses over 80% of its quota"
-          description: At 100% its puts are refused. Delete keys, compact its history, or raise it with quorate ctl quota set PREFIX.
+          description: At 100% its puts are refused. Delete keys, compact its history, or raise it with quorate ctl quota set PREFIX. A number in place of the prefix is its row in quorate ctl quota list.
 
       - alert: QuorateOutOfQuota
         expr: max without (server_id) (etcd_debugging_server_alarms{job=~".*quorate.*", alarm_type="NOSPACE"}) == 1

@@ -2,15 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::{HeaderMap, Request, Response, request::Parts};
+use http::{HeaderMap, Request};
 use quorate_etcd_common::methods::Method;
 pub use quorate_rpc::server::{
     ClientPort, HTTP2_DEBUG, ListenAddress, ParseAddressError, Running, ServeError, try_addresses,
 };
+pub use quorate_rpc::web::is_from_page;
 use quorate_rpc::{
-    CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceSpec,
+    CallFuture, ClientConnection, HttpFuture, RequestBody, Service, ServiceSpec,
     grpc::GrpcCall,
     server::{self, ClientSocket, ListenConfig},
+    web::WebAccess,
 };
 use quorate_tls::Tls;
 
@@ -140,7 +142,7 @@ impl Service for Front {
         ["/lock", "/campaign", "/observe", "/watch"].iter().any(|name| path.ends_with(name))
     }
 
-    fn refuse_http(&self, request: &Parts) -> Option<Response<ReplyBody>> {
-        endpoints::refuse_foreign(self, request)
+    fn web_access(&self) -> Option<&WebAccess> {
+        Some(&self.settings.http.web)
     }
 }

@@ -138,7 +138,7 @@ fn byzantine_safe_members_are_examined() {
 #[test]
 fn missing_syncs_are_always_found_and_what_a_trial_lacks_only_for_production() {
     let home = tempfile::tempdir().unwrap();
-    let (_member, endpoint) = cluster(home.path(), &["a"], |_| "--unsafe-no-fsync".into());
+    let (_member, endpoint) = cluster(home.path(), &["a"], |_| "--unsafe-no-fsync --cors=*".into());
     ctl_at_last(&endpoint, &["put", "k", "v"]);
     let (strict, _) = diagnosis(&endpoint, &["--production"], |it| has(it, "authentication-off"));
     let (plain, exit) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 1);

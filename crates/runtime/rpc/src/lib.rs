@@ -79,6 +79,7 @@ mod service;
 mod spread;
 pub mod trace;
 mod transport;
+pub mod web;
 
 pub use body::{ReplyBody, RequestBody, RequestBodyError, StreamBody};
 pub use client::{ClientConnection, ClientInfo, ListenerRole};

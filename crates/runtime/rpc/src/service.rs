@@ -2,13 +2,14 @@
 
 use std::{fmt, pin::Pin, sync::Arc};
 
-use http::{HeaderMap, Request, Response, StatusCode, request::Parts};
+use http::{HeaderMap, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::{
     ClientConnection, ReplyBody, RequestBody,
     grpc::{CallReply, GrpcCall, MethodSpec},
+    web::WebAccess,
 };
 
 /// The handler of one gRPC call.
@@ -54,9 +55,9 @@ pub trait Service: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Lets the service with the empty prefix refuse an HTTP request for another service, so that
-    /// rules such as a list of allowed hosts hold for the whole port.
-    fn refuse_http(&self, _request: &Parts) -> Option<Response<ReplyBody>> {
+    /// The web pages and host names that the whole port answers, if this is the service with the
+    /// empty prefix. `None` stands for the default.
+    fn web_access(&self) -> Option<&WebAccess> {
         None
     }
 }

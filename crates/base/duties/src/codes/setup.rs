@@ -46,7 +46,7 @@ crate::finding_codes! {
 
     ORIGINS_OPEN = "origins-open",
         "Any website may call the client port through a browser that can reach that port.",
-        "Name the allowed origins in --cors, and the member's host names in --host-whitelist.";
+        "Remove `*` from --cors, and name the origins that need access.";
 
     BACKUPS_OFF = "backups-off",
         "No member takes backups, so a mistaken deletion or the loss of all disks is final.",

@@ -1,17 +1,24 @@
 //! The page behind `/metrics`.
 
+use http::HeaderMap;
 use quorate_etcd_common::methods::Method;
+use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, Member};
-use quorate_rpc::metrics::{Families, MetricsPage};
+use quorate_rpc::{
+    ListenerRole,
+    metrics::{Families, MetricsPage},
+};
 
 use crate::{
     backend::{Replication, Status},
-    front::Front,
+    front::{Front, gate::Credentials},
     metrics::{Counter, Feature, Gauge, Metrics, PeerMetrics, process},
 };
 
 /// Writes all metrics of the member.
-pub(crate) async fn render(front: &Front) -> String {
+pub(crate) async fn render(front: &Front, headers: &HeaderMap) -> String {
+    let credentials = Credentials::of(headers, front.certified_name(&front.connection.info));
+    let caller = Box::pin(front.for_credentials(credentials, false)).await;
     let stored = |front: &Front, (): &()| {
         (front.backend.members(), front.backend.alarms().unwrap_or_default())
     };
@@ -27,7 +34,7 @@ pub(crate) async fn render(front: &Front) -> String {
     cluster(&mut page, &members, &alarms, me);
     features(&mut page, &front.settings.reporting.features);
     key_space(&mut page, front, &status);
-    crate::metrics::tenants::write(&mut page, front.backend.reader().auth().tenants());
+    tenants(&mut page, &caller);
     watches(&mut page, front);
     front.backend.write_metrics(&mut page);
     front.metrics.write(&mut page);
@@ -47,6 +54,17 @@ pub(crate) async fn render(front: &Front) -> String {
     process::write(&mut page);
     front.metrics.scrapes_open.add(-1);
     page.into_text()
+}
+
+/// Names the tenants only to a caller that could also list them. Without authentication that is any
+/// client of the API, which a client of an address for metrics need not be.
+fn tenants(page: &mut MetricsPage, caller: &Front) {
+    let permitted = caller.permitted(|access| access.privilege(Privilege::Monitoring)).ok();
+    let serves_api = caller.connection.info.role != ListenerRole::Metrics;
+    let permitted = permitted.filter(|reader| serves_api || reader.auth().is_enabled());
+    let is_named = permitted.is_some();
+    let reader = permitted.unwrap_or_else(|| caller.backend.reader());
+    crate::metrics::tenants::write(page, reader.auth().tenants(), is_named);
 }
 
 fn server(page: &mut MetricsPage, front: &Front, status: &Status) {

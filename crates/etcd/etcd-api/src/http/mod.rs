@@ -26,7 +26,6 @@ use http::{
 };
 use quorate_etcd_common::pages::Page;
 use quorate_rpc::{ListenerRole, ReplyBody, RequestBody};
-use tonic::Status;
 
 use self::query::Query;
 use crate::{console::ConsolePages, front::Front};
@@ -68,7 +67,7 @@ pub(crate) async fn serve(front: Arc<Front>, request: Request<RequestBody>) -> R
         route(&front, &request).await
     };
     if console.is_none() {
-        access.add_cors_headers(&request, response.headers_mut());
+        access.web.add_cors_headers(&request, response.headers_mut());
     }
     if request.method == Method::HEAD
         && let ReplyBody::Plain(bytes) = response.body()
@@ -80,27 +79,19 @@ pub(crate) async fn serve(front: Arc<Front>, request: Request<RequestBody>) -> R
     response
 }
 
-/// Applies `--host-whitelist` and `--cors` to a request for another service on the port.
-pub(crate) fn refuse_foreign(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
-    foreign_host(front, request).or_else(|| foreign_origin(front, request))
-}
-
-/// The refusal of a request that is not allowed on this listener, or with this host or origin.
+/// The refusal of a request that is not allowed on this listener, or with this certificate.
 fn refusal(front: &Front, request: &Parts, is_for_gateway: bool) -> Option<Response<ReplyBody>> {
     if front.connection.info.role == ListenerRole::Grpc {
         let text = "this address serves gRPC only; HTTP is at --listen-client-http-urls\n";
         return Some(answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, TEXT, text));
-    }
-    if let Some(refusal) = foreign_host(front, request) {
-        return Some(refusal);
     }
     if !is_for_gateway {
         return None;
     }
     let names_user =
         front.connection.info.common_name.is_some() && front.settings.auth.client_cert_auth;
-    // The console knows that only its token counts. The refusal stays for other sites' pages, to
-    // which a browser would lend its certificate.
+    // The console knows that only its token counts. The refusal stays for the pages in `--cors`,
+    // to which a browser would lend its certificate.
     let is_console = || {
         front.settings.layer::<dyn ConsolePages>().is_some()
             && (console::is_file(request) || console::is_own_page(request))
@@ -108,29 +99,7 @@ fn refusal(front: &Front, request: &Parts, is_for_gateway: bool) -> Option<Respo
     if names_user && front.backend.reader().auth().is_enabled() && !is_console() {
         return Some(answer(StatusCode::BAD_REQUEST, TEXT, COMMON_NAME_IGNORED));
     }
-    foreign_origin(front, request)
-}
-
-fn foreign_host(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
-    // Under TLS a browser checks the name against the certificate.
-    if !front.connection.info.is_secure
-        && front.connection.info.role != ListenerRole::Metrics
-        && let Some(host) = front.settings.http.foreign_host(request)
-    {
-        let text =
-            format!("the Host header was unrecognized: {host:?} is not in --host-whitelist\n");
-        return Some(answer(StatusCode::MISDIRECTED_REQUEST, TEXT, text));
-    }
     None
-}
-
-fn foreign_origin(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
-    // Browsers post forms and open websockets without a preflight: hiding the response would not
-    // undo the write.
-    let origin = front.settings.http.foreign_origin(request)?;
-    Some(gateway::refusal(&Status::permission_denied(format!(
-        "origin {origin:?} is not in --cors"
-    ))))
 }
 
 async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
@@ -168,7 +137,9 @@ async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
     let query = Query::parse(request.uri.query().unwrap_or_default());
     match (page, probe) {
         (_, Some(probe)) => probe::run(front, path, probe, &query).await,
-        (Page::Metrics, _) => answer(StatusCode::OK, METRICS, metrics_page::render(front).await),
+        (Page::Metrics, _) => {
+            answer(StatusCode::OK, METRICS, metrics_page::render(front, &request.headers).await)
+        }
         (Page::Health, _) => health::health(front, &query).await,
         (Page::Variables, _) => answer(StatusCode::OK, JSON, variables(front)),
         (Page::Version, _) => answer(StatusCode::OK, JSON, version(front)),

@@ -48,21 +48,26 @@ const OF_USERS: [Family<Rate, RateUsage>; 5] = [
     }),
 ];
 
-/// Writes the families.
-pub(crate) fn write(page: &mut MetricsPage, tenants: &Tenants) {
-    let of_prefix = |mut usage: QuotaUsage| {
+/// Writes the families. Unless `is_named`, a tenant's label is its place in the sorted list, such as
+/// `#1`. That is the same at every member, and unlike a hash it confirms no guess.
+pub(crate) fn write(page: &mut MetricsPage, tenants: &Tenants, is_named: bool) {
+    let label = |key: &str, place: usize, name: &str| {
+        let value = if is_named { escape_label(name) } else { format!("#{}", place + 1) };
+        format!("{key}=\"{value}\"")
+    };
+    let of_prefix = |(place, mut usage): (usize, QuotaUsage)| {
         let quota = usage.quota.take()?;
         // Escaped first, so that two prefixes that are no UTF-8 never get the same label.
-        let label = escape_label(&quota.prefix.escape_ascii().to_string());
-        Some((format!("prefix=\"{label}\""), quota, usage))
+        Some((label("prefix", place, &quota.prefix.escape_ascii().to_string()), quota, usage))
     };
-    let of_user = |mut usage: RateUsage| {
+    let of_user = |(place, mut usage): (usize, RateUsage)| {
         let rate = usage.rate.take()?;
-        Some((format!("user=\"{}\"", escape_label(&rate.user)), rate, usage))
+        Some((label("user", place, &rate.user), rate, usage))
     };
-    let prefixes: Vec<_> = tenants.quotas().filter_map(of_prefix).collect();
+    let prefixes: Vec<_> = tenants.quotas().enumerate().filter_map(of_prefix).collect();
     write_families(page, &OF_PREFIXES, &prefixes);
-    let users: Vec<_> = tenants.paces().filter_map(|pace| of_user(pace.usage())).collect();
+    let rates = tenants.paces().map(|pace| pace.usage());
+    let users: Vec<_> = rates.enumerate().filter_map(of_user).collect();
     write_families(page, &OF_USERS, &users);
 }
 

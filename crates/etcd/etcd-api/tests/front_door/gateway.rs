@@ -10,6 +10,7 @@ use std::{
 
 use quorate_etcd_api::{Front, HttpAccess, Limits, Settings, serve::converse};
 use quorate_etcd_kv::watch::WatchLimits;
+use quorate_rpc::web::WebAccess;
 use serde_json::{Value, json};
 
 use crate::server::{Home, Memory};
@@ -106,6 +107,10 @@ impl Client {
 
 fn parsed(json: &[u8]) -> Value {
     serde_json::from_slice(json).unwrap()
+}
+
+fn home_for(web: WebAccess) -> Home {
+    home_with(HttpAccess { web, ..HttpAccess::default() })
 }
 
 fn home_with(http: HttpAccess) -> Home {
@@ -210,8 +215,7 @@ fn the_gateway_can_be_switched_off() {
 
 #[test]
 fn cve_2018_1098_a_page_of_another_origin_writes_nothing() {
-    let home =
-        home_with(HttpAccess { origins: vec!["http://good".into()], ..HttpAccess::default() });
+    let home = home_for(WebAccess { origins: vec!["http://good".into()], ..WebAccess::default() });
     let [mut form, mut socket, mut page] = [(); 3].map(|()| Client::new(&home));
     assert_eq!(
         form.begin("/v3/kv/put", "origin: http://evil\r\ncontent-type: text/plain\r\n", KEY),
@@ -226,9 +230,19 @@ fn cve_2018_1098_a_page_of_another_origin_writes_nothing() {
 }
 
 #[test]
+fn any_page_is_served_only_with_a_star_in_cors() {
+    let page = "host: evil\r\norigin: http://evil\r\n";
+    assert_eq!(Client::new(&Home::open()).begin("/v3/kv/put", page, KEY), 421);
+    let home = home_for(WebAccess { origins: vec!["*".into()], ..WebAccess::default() });
+    let mut served = Client::new(&home);
+    assert_eq!(served.begin("/v3/kv/put", page, KEY), 200);
+    assert!(served.head.contains("access-control-allow-origin: *\r\n"));
+}
+
+#[test]
 fn cve_2018_1099_a_rebound_host_name_is_refused() {
     let home =
-        home_with(HttpAccess { hosts: vec!["good".into(), "::1".into()], ..HttpAccess::default() });
+        home_for(WebAccess { hosts: vec!["good".into(), "::1".into()], ..WebAccess::default() });
     let ask = |host| Client::new(&home).begin("/v3/kv/put", &format!("host: {host}\r\n"), KEY);
     assert_eq!(["good", "good:2379", "[::1]:2379"].map(ask), [200; 3]);
     assert_eq!(["evil", "good.evil:2379", ""].map(ask), [421; 3]);

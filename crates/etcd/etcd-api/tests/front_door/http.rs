@@ -118,7 +118,7 @@ fn odd_requests_are_answered_as_etcd_answers_them() {
     let ask = |head: &str| answer(home.address, head);
     let options = ask("OPTIONS /v3/kv/range HTTP/1.1");
     assert!(options.starts_with("HTTP/1.1 200 OK") && options.ends_with("\r\n\r\n"), "{options}");
-    assert!(options.contains("access-control-allow-origin: *"), "{options}");
+    assert!(!options.contains("access-control"), "{options}");
     let head = ask("HEAD /metrics HTTP/1.1");
     assert!(head.starts_with("HTTP/1.1 200 OK") && head.ends_with("\r\n\r\n"), "{head}");
     assert!(ask("HEAD /health HTTP/1.1").starts_with("HTTP/1.1 405"));

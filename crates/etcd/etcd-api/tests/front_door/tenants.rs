@@ -222,6 +222,11 @@ async fn usage_limits_and_refusals_are_metrics() {
     assert_eq!(put(&front, BOB, 1).await, "etcdserver: too many requests");
     let home = Home::over(server, Settings::default());
     let (_, page) = ask(home.address, "GET", "/metrics");
+    assert!(!page.contains("ann/") && !page.contains("bob"), "{page}");
+    assert!(page.contains("quorate_quota_keys{prefix=\"#2\"} 2\n"), "{page}");
+    assert!(page.contains("quorate_rate_limit_requests{user=\"#1\"} 5\n"), "{page}");
+    as_root(&home.server, AuthChange::Enable(false));
+    let (_, page) = ask(home.address, "GET", "/metrics");
     let of = |label: &str| {
         let samples = page.lines().filter_map(|line| line.split_once(label));
         samples.map(|(name, value)| format!("{name}{value}")).collect::<Vec<_>>()

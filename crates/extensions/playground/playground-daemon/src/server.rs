@@ -11,6 +11,7 @@ use std::{
 };
 
 use quorate_playground::{BODY_BYTES_MAX, Response, respond};
+use quorate_rpc::{ClientInfo, web::WebAccess};
 
 /// The most connections that are served at once. A browser opens up to six.
 const CONNECTIONS_MAX: usize = 8;
@@ -97,6 +98,9 @@ fn answer(received: &[u8], console: &str) -> Option<Response> {
         }
         Err(error) => return Some(Response::error(400, format!("bad request: {error}"))),
     };
+    if let Some(refusal) = refuse_foreign_page(request.headers) {
+        return Some(refusal);
+    }
     let length = request.headers.iter().find(|it| it.name.eq_ignore_ascii_case("content-length"));
     let length = length.map_or(Some(0), |it| str::from_utf8(it.value).ok()?.parse().ok());
     let Some(length) = length.filter(|length| *length <= BODY_BYTES_MAX) else {
@@ -110,6 +114,18 @@ fn answer(received: &[u8], console: &str) -> Option<Response> {
         }
         (method, target) => respond(method, target, body),
     })
+}
+
+fn refuse_foreign_page(headers: &[httparse::Header<'_>]) -> Option<Response> {
+    let head = headers
+        .iter()
+        .fold(http::Request::builder(), |it, header| it.header(header.name, header.value));
+    let Ok((head, ())) = head.body(()).map(http::Request::into_parts) else {
+        return Some(Response::error(400, "bad request: a header is malformed"));
+    };
+    let refusal = WebAccess::default().check(&head, &ClientInfo::default()).err()?;
+    let reason = "the playground answers only its own page: open it at an IP address or localhost";
+    Some(Response::error(refusal.status().as_u16(), reason))
 }
 
 #[cfg(test)]
@@ -128,6 +144,7 @@ mod tests {
         for (request, status) in [
             ("GET / HTTP/1.1\r\n\r\n".to_owned(), 200),
             ("GET /console HTTP/1.1\r\n\r\n".to_owned(), 303),
+            ("GET / HTTP/1.1\r\nOrigin: http://ads.example\r\n\r\n".to_owned(), 403),
             ("\u{1}\r\n\r\n".to_owned(), 400),
             (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX)), 431),
             (post(BODY_BYTES_MAX), 400),

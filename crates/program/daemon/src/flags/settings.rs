@@ -232,13 +232,16 @@ impl Draft {
         let listen_client_http =
             listen("--listen-client-http-urls", &self.listen_client_http_urls)?;
         let listen_metrics = listen("--listen-metrics-urls", &self.listen_metrics_urls)?;
+        let mut http = self.http;
+        let own_urls = self.advertise_client_urls.iter().chain(&self.initial_advertise_peer_urls);
+        http.web.own_urls = own_urls.cloned().collect();
         let server = ServerConfig {
             build: crate::version::build(),
             data_dir,
             listen_client,
             listen_client_http,
             listen_takeover: listen("--listen-takeover-urls", &self.listen_takeover_urls)?,
-            http: self.http,
+            http,
             listen_metrics,
             advertise_client_urls: self.advertise_client_urls,
             listen_peer: addresses(

@@ -93,10 +93,7 @@ fn check_key_space(config: &ServerConfig, report: &mut HealthReport) {
         AUTHENTICATION_OFF.finding(Warning, "Authentication is off.")
     };
     report.check("authentication", [anybody]);
-    let allows_all = |list: &[String]| list.is_empty() || list.iter().any(|it| it == "*");
-    let http = &config.http;
-    let rebinds = has_plain_client_port(config) && allows_all(&http.hosts);
-    let is_open = http.has_gateway && (allows_all(&http.origins) || rebinds);
+    let is_open = config.http.has_gateway && config.http.web.allows_all_origins();
     let open = || ORIGINS_OPEN.finding(Warning, "Any site's page may use the JSON gateway.");
     report.check("origins", is_open.then(open));
     let unbounded = || COMPACTION_OFF.finding(Warning, "Automatic compaction is off.");

@@ -92,6 +92,7 @@ mod tests {
         for (name, value, expected) in [
             ("client-cert-auth", "1", "true"),
             ("client-crl-file", "/etc/m1.crl", "set"),
+            ("cors", "*", "set"),
             ("host-whitelist", "*", "not set"),
             ("host-whitelist", "", "not set"),
             ("tls-min-version", "TLS1.3", "TLS1.3"),

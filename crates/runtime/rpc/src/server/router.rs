@@ -21,6 +21,7 @@ use crate::{
     metrics::MethodMetrics,
     service::not_found,
     spread::{CallBatch, LendableCall, LentCall},
+    web::WebAccess,
 };
 
 /// An HTTP request whose path has one of these segments is a probe or a login.
@@ -208,17 +209,17 @@ impl Dispatcher<'_> {
         let serves_http = matches!(role, ListenerRole::Clients | ListenerRole::Http);
         let owner = |path: &str| {
             let mut prefixes = self.router.prefixes.iter();
-            let (prefix, at) = prefixes.find(|(prefix, _)| path.starts_with(prefix))?;
-            Some((*prefix, self.services.get(*at)?))
+            let (_, at) = prefixes.find(|(prefix, _)| path.starts_with(prefix))?;
+            self.services.get(*at)
         };
-        let Some((prefix, service)) = owner(if serves_http { head.uri.path() } else { "" }) else {
+        let default = WebAccess::default();
+        let access = owner("").and_then(|fallback| fallback.web_access()).unwrap_or(&default);
+        if let Err(refusal) = access.check(&head, &self.connection.info) {
+            return Dispatched::ready(refusal.response(&head.method));
+        }
+        let Some(service) = owner(if serves_http { head.uri.path() } else { "" }) else {
             return Dispatched::ready(not_found());
         };
-        if !prefix.is_empty()
-            && let Some(refusal) = owner("").and_then(|(_, fallback)| fallback.refuse_http(&head))
-        {
-            return Dispatched::ready(refusal);
-        }
         let is_blocking = service.is_blocking_http(head.uri.path());
         let is_exempt = || head.uri.path().split('/').any(|it| EXEMPT_SEGMENTS.contains(&it));
         let admitted = self.admit(&head.headers, is_exempt);

@@ -9,7 +9,7 @@ use h2::{
     SendStream,
     client::{ResponseFuture, SendRequest},
 };
-use http::{Request, Response, StatusCode, request::Parts};
+use http::{Request, Response};
 use prost::Message;
 use quorate_rpc::{
     CallFuture, CallReporting, ClientConnection, ClientTransport, Code, HttpFuture, ReplyBody,
@@ -54,11 +54,6 @@ impl Service for Spell {
 
     fn http(self: Arc<Self>, _: Arc<ClientConnection>, _: Request<RequestBody>) -> HttpFuture {
         Box::pin(async { Response::new(ReplyBody::Plain("spell".into())) })
-    }
-
-    fn refuse_http(&self, request: &Parts) -> Option<Response<ReplyBody>> {
-        let refusal = Response::builder().status(StatusCode::FORBIDDEN);
-        request.uri.query().and_then(|_| refusal.body(ReplyBody::Empty).ok())
     }
 }
 
@@ -244,8 +239,17 @@ async fn http_goes_to_the_longest_prefix_but_not_at_a_metrics_address() {
     let server = Fixture::start().await;
     assert!(server.get(0, "/measure/a").await.ends_with("measure for 127.0.0.1"));
     assert!(server.get(0, "/measured").await.ends_with("spell"));
-    assert!(server.get(0, "/measure/a?refused").await.starts_with("HTTP/1.1 403"));
     assert!(server.get(1, "/measure/a").await.ends_with("spell"));
+}
+
+#[tokio::test]
+async fn no_service_or_address_answers_a_foreign_page() {
+    let server = Fixture::start().await;
+    for (address, path) in [(0, "/"), (0, "/measure/a"), (1, "/")] {
+        // The header goes between the request's line and the helper's own.
+        let target = format!("{path} HTTP/1.1\r\norigin: http://ads.example\r\nx-end:");
+        assert!(server.get(address, &target).await.starts_with("HTTP/1.1 403"), "{path}");
+    }
 }
 
 #[tokio::test]

@@ -20,11 +20,11 @@ pub(super) const FLAGS: &[Flag] = &[
     text(
         "cors",
         "ORIGINS",
-        "'*'",
+        "''",
         Modes::ALL,
         Protects::Access,
-        |draft, value| set_list(&mut draft.http.origins, value),
-        "Origins whose web pages may use the HTTP endpoints.",
+        |draft, value| set_list(&mut draft.http.web.origins, value),
+        "Other origins whose web pages may use the HTTP endpoints.",
     ),
     text(
         "host-whitelist",
@@ -32,7 +32,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "'*'",
         Modes::ALL,
         Protects::Access,
-        |draft, value| set_list(&mut draft.http.hosts, value),
+        |draft, value| set_list(&mut draft.http.web.hosts, value),
         "Host names that are accepted in HTTP requests without TLS.",
     ),
     duration(

@@ -34,6 +34,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use quorate_etcd_api::serve::is_from_page;
 use quorate_etcd_learner::{Message, Release};
 use quorate_tls::Tls;
 use tokio::{
@@ -185,6 +186,9 @@ impl Routes {
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
     {
+        if is_from_page(request.headers()) {
+            return Answer::NotFound;
+        }
         let is_snapshot = match (request.method(), request.uri().path()) {
             (&Method::POST, "/raft") => false,
             (&Method::POST, "/raft/snapshot") => true,

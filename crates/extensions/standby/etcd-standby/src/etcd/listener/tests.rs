@@ -129,3 +129,11 @@ async fn connections_beyond_the_limit_are_closed() {
     }
     assert_eq!(answered, [true, true, false]);
 }
+
+#[tokio::test]
+async fn web_page_cannot_pose_as_a_member() {
+    let inbox = Arc::default();
+    let request = Request::post("/raft/snapshot").header(CLUSTER_ID, "c1");
+    let request = request.header("origin", "http://ads.example").body(Empty::<Bytes>::new());
+    assert_eq!(routes_of(&inbox).answer(request.unwrap()).await, Answer::NotFound);
+}

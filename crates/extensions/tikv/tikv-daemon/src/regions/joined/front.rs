@@ -6,13 +6,12 @@ use std::sync::Arc;
 use http::{
     HeaderValue, Request, Response, StatusCode,
     header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS},
-    request::Parts,
 };
 use quorate_calls::Permission;
 use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 use quorate_etcd_api::{
-    HttpAccess, SAFE_POINT_KEY, TikvSide, examination::listed_members,
-    handle::advice::health_response, metrics::Metrics,
+    SAFE_POINT_KEY, TikvSide, examination::listed_members, handle::advice::health_response,
+    metrics::Metrics,
 };
 use quorate_etcd_common::{methods::Method, pages::Page};
 use quorate_etcd_proto::{
@@ -27,6 +26,7 @@ use quorate_rpc::{
     ServiceSpec, Status,
     grpc::{CallReply, GrpcCall},
     metrics::MetricsPage,
+    web::WebAccess,
 };
 
 use super::follower::Follower;
@@ -41,9 +41,7 @@ pub(super) struct StoreFront {
     pub(super) gate: Arc<Gate>,
     pub(super) follower: Arc<Follower>,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) access: HttpAccess,
-    /// Whether every listener uses TLS, in which case a browser verifies the host name itself.
-    pub(super) is_secure: bool,
+    pub(super) access: WebAccess,
 }
 
 impl StoreFront {
@@ -189,15 +187,8 @@ impl Service for StoreFront {
         Box::pin(async move { self.page(request.uri().path()) })
     }
 
-    /// `--host-whitelist` and `--cors` apply to PD's routes, as on a member.
-    fn refuse_http(&self, request: &Parts) -> Option<Response<ReplyBody>> {
-        let (status, reason) = if !self.is_secure && self.access.foreign_host(request).is_some() {
-            (StatusCode::MISDIRECTED_REQUEST, "the Host header is not in --host-whitelist\n")
-        } else {
-            self.access.foreign_origin(request)?;
-            (StatusCode::FORBIDDEN, "the origin is not in --cors\n")
-        };
-        Some(reply(status, TEXT, reason.to_owned()))
+    fn web_access(&self) -> Option<&WebAccess> {
+        Some(&self.access)
     }
 }
 

@@ -23,7 +23,7 @@ use quorate_host::dial_address;
 use quorate_net::{PeerEvent, is_store_node, store_node};
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
-use quorate_rpc::{Service, admission::Division, server::ListenAddress};
+use quorate_rpc::{Service, admission::Division};
 use quorate_tasks::Task;
 use quorate_tikv_lifecycle::{FoundStore, JoinedStart, USE_ANYWAY_FILE, joined_start};
 
@@ -110,16 +110,12 @@ impl JoinedStore {
 
     /// The services on its client port.
     pub fn services(&self) -> Vec<Arc<dyn Service>> {
-        let config = &self.process.config;
-        let mut listeners = config.listen_client.iter().chain(&config.listen_client_http);
         let mut services = self.regions.services();
         services.push(Arc::new(StoreFront {
             gate: Arc::clone(&self.regions.0.gate),
             follower: Arc::clone(&self.follower),
             metrics: Arc::clone(&self.process.metrics),
-            access: config.http.clone(),
-            is_secure: listeners
-                .all(|it| matches!(it, ListenAddress::Tls(_) | ListenAddress::UnixTls(_))),
+            access: self.process.config.http.web.clone(),
         }));
         services
     }
