@@ -71,11 +71,12 @@ pub use cluster::account::AccountRecords;
 pub use cluster::feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECORDS,
     FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_RESTORE_GATE, FEATURE_LEVEL_STANDING_GRANTS,
-    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
+    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TIKV_AUTH, FEATURE_LEVEL_TOKEN_KEY,
+    stored_feature_level,
 };
 pub use cluster::member::{MemberDirectories, MemberDirectory};
 pub use cluster::member_info::{MemberAttributes, MemberInfo};
-pub use cluster::setting_declarations::{ARCHIVE_SETTING, STORES_SETTING};
+pub use cluster::setting_declarations::{ARCHIVE_SETTING, STORES_SETTING, TIKV_AUTH_SETTING};
 pub use cluster::settings::{
     SETTING_BYTES_MAX, SETTING_PATH, Setting, SettingChange, SettingRequest,
 };

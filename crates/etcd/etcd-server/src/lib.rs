@@ -69,6 +69,7 @@ mod start;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod tikv_auth;
 mod unfinished_restore;
 mod upgrade;
 

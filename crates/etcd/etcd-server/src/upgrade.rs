@@ -81,6 +81,7 @@ pub(crate) async fn raise_level(
     {
         return Err(ServerError::LevelRefused(wanted, why));
     }
+    Box::pin(crate::tikv_auth::check_choice(shared, wanted)).await?;
     for next in (level + 1..=COMMAND_VERSION).take_while(|next| u32::from(*next) <= wanted) {
         let slot = Slot::here();
         let waiter = Waiter::Task(Arc::clone(&slot));

@@ -192,7 +192,7 @@ impl ModeFixture {
             "upgrade status",
             &format!("feature level {}\n", self.release.feature_level),
         );
-        self.ctl(server, "upgrade finalize 8", "feature level 8\n");
+        self.ctl(server, "upgrade finalize 9", "feature level 9\n");
     }
 
     /// Asserts that no server has discarded a file or its identity in order to start.

@@ -17,11 +17,12 @@ use quorate_vfs::{RealVfs, Vfs};
 use crate::{command_line::called, process::quorate};
 
 /// Each flag with the facts in which its member differs from one that is restored without flags.
-const EFFECTS: [(&str, &[(&str, &str)]); 11] = [
+const EFFECTS: [(&str, &[(&str, &str)]); 12] = [
     ("--bump-revision=7", &[("revision", "8")]),
     ("--mark-compacted", &[]),
-    ("--feature-level=5", &[("level", "5")]),
+    ("--feature-level=5", &[("level", "5"), ("tikv-auth", "false")]),
     ("--enable-auth", &[("auth", "true")]),
+    ("--tikv-auth=off", &[("tikv-auth", "false")]),
     ("--drop-user=retired", &[("users", "app root")]),
     ("--drop-protections", &[("protections", "0")]),
     ("--drill", &[("drill", "true")]),
@@ -90,6 +91,7 @@ fn restore<'f>(
         ("revision", state.revision().to_string()),
         ("level", state.feature_level().unwrap().to_string()),
         ("auth", state.auth().is_enabled().to_string()),
+        ("tikv-auth", state.auth().tenants().tikv_auth().to_string()),
         ("users", state.auth().user_names().join(" ")),
         ("protections", state.protections().unwrap().len().to_string()),
         ("drill", state.restored_timeline().unwrap().unwrap().is_drill.to_string()),

@@ -29,6 +29,9 @@ pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, Server
     if has_later_form && !front.backend.reader().auth().tenants().is_in_force() {
         front.read_barrier().await?;
     }
+    if change == AuthChange::Enable(true) {
+        Box::pin(super::tikv_auth::set_before_auth_enable(front)).await?;
+    }
     let auth = Arc::clone(front.backend.reader().auth());
     if matches!(&change, AuthChange::RoleAdd(name) if auth.is_built_in(name)) {
         return Err(AuthError::RoleExists.into());

@@ -3,7 +3,7 @@
 //! The member answers from memory, without a quorum. It examines every connection, but keeps only
 //! those that the answer may have, and does so beside the serving threads.
 
-use std::{cmp::Reverse, sync::Arc, time::SystemTime};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use prost::Message;
@@ -71,6 +71,13 @@ pub fn as_json(metrics: &Metrics, watches: &Watches, order: &str) -> Result<Valu
     let kind = schema::message("quorate.ClientsResponse").ok_or("the schema lacks clients")?;
     let text = json::print(kind, &response.encode_to_vec(), JsonDialect::Declared);
     serde_json::from_str(&text.map_err(|it| it.to_string())?).map_err(|it| it.to_string())
+}
+
+/// The common names of the certificates that are connected to TiKV's API. It blocks.
+pub fn tikv_common_names(metrics: &Metrics) -> BTreeSet<String> {
+    let open = metrics.transport.clients.open();
+    let of_tikv = open.filter(|it| it.first_request().is_some_and(|first| api(first) == "tikv"));
+    of_tikv.map(|it| it.common_name.to_string()).filter(|name| !name.is_empty()).collect()
 }
 
 fn gather(clients: &ClientList, watches: &Watches, order: Order, limit: u32) -> ClientsResponse {

@@ -26,6 +26,7 @@ pub mod snapshot;
 pub mod stall;
 pub mod standby;
 pub mod tenants;
+mod tikv_auth;
 pub(crate) mod tikv_clients;
 pub mod timeline;
 pub mod upgrade;

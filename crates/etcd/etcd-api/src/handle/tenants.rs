@@ -64,6 +64,8 @@ pub async fn change(front: &Front, request: TenantChange) -> Result<TenantsRespo
     }
     if let AuthChange::QuotaSet(quota) = &change {
         count_first(front, quota).await?;
+    } else if change == AuthChange::TikvAuth(false) {
+        super::tikv_auth::opt_out(front).await?;
     }
     front.propose_auth_change(change).await?;
     list(front, TenantsRequest { serializable: true }).await.map_err(ServerError::after_apply)

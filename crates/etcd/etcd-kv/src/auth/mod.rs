@@ -23,6 +23,7 @@ mod spans;
 mod steps;
 mod stored;
 mod tenants;
+mod tikv_auth;
 mod tikv_grant;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -38,6 +39,7 @@ pub use privilege::Privilege;
 use quorate_etcd_proto::authpb::{self, Permission, permission::Type};
 use spans::Spans;
 pub use tenants::{QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Tenants};
+pub use tikv_auth::{NAMED_CLIENTS_MAX, tikv_opt_out};
 pub use tikv_grant::TikvGrant;
 
 /// The user that must exist, and the role that may do everything.

@@ -17,9 +17,9 @@ use prost::Message;
 use quorate_engine::{Staged, View};
 use quorate_etcd_proto::inspect::{Quota, QuotaUsage, Rate};
 
-use super::{AuthError, AuthStore, Pace, ROOT};
+use super::{AuthError, AuthStore, Pace, ROOT, tikv_auth::has_opted_out};
 use crate::{
-    Error, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_TENANTS,
+    Error, FEATURE_LEVEL_NET_QUOTAS, FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TIKV_AUTH,
     quotas::{Gauges, quota_bytes_with_history},
     schema::{self, AUTH, TENANT_ROWS},
 };
@@ -51,6 +51,9 @@ pub struct Tenants {
     rates: Arc<BTreeMap<Bytes, Arc<Pace>>>,
     retired: Arc<BTreeSet<Bytes>>,
     tikv_auth: bool,
+    /// An operator has turned `tikv-auth` off at some time, so it has no default.
+    has_opted_out: bool,
+    defaults_to_tikv_auth: bool,
 }
 
 impl Tenants {
@@ -108,7 +111,12 @@ impl Tenants {
     /// Whether TiKV's API enforces users and roles. No command depends on it, so it also protects
     /// a cluster that was restored at a lower feature level.
     pub fn tikv_auth(&self) -> bool {
-        self.tikv_auth
+        self.tikv_auth || (self.defaults_to_tikv_auth && !self.has_opted_out)
+    }
+
+    /// Whether no choice is recorded for `tikv-auth`, so that the feature level decides.
+    pub fn is_tikv_auth_unset(&self) -> bool {
+        !self.tikv_auth && !self.has_opted_out
     }
 
     /// The names of the deleted users that were not added again; `None` once there were too many
@@ -122,7 +130,7 @@ impl Tenants {
     }
 
     pub(super) fn load(view: &dyn View) -> Result<Self, Error> {
-        let mut tenants = Self::default();
+        let mut tenants = Self { has_opted_out: has_opted_out(view)?, ..Self::default() };
         for (key, value) in TENANT_ROWS.read(view)? {
             let malformed = |_| schema::malformed(AUTH, "record of a tenant", &key);
             let name = key.strip_prefix(TENANT_ROWS.prefix).unwrap_or_default();
@@ -143,6 +151,7 @@ impl Tenants {
     pub(super) fn note_level(&mut self, level: u8) {
         self.is_in_force |= level >= FEATURE_LEVEL_TENANTS;
         self.judges_net_change |= level >= FEATURE_LEVEL_NET_QUOTAS;
+        self.defaults_to_tikv_auth |= level >= FEATURE_LEVEL_TIKV_AUTH;
     }
 
     pub(super) fn set_quota(&mut self, staged: &mut Staged, quota: Quota) -> Result<(), AuthError> {
@@ -235,6 +244,12 @@ impl AuthStore {
     /// The quotas, rates and other records of tenants.
     pub fn tenants(&self) -> &Tenants {
         &self.tenants
+    }
+
+    /// Follows a change of the setting [`TIKV_AUTH_SETTING`](crate::TIKV_AUTH_SETTING).
+    pub(crate) fn reload_tikv_opt_out(&mut self, view: &dyn View) -> Result<(), Error> {
+        self.tenants.has_opted_out = has_opted_out(view)?;
+        Ok(())
     }
 
     /// Whether `name` was a user, and is none now.

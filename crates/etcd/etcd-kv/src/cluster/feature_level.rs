@@ -53,6 +53,10 @@ pub const FEATURE_LEVEL_RESTORE_GATE: u8 = 8;
 /// directories of its initial members.
 pub const FEATURE_LEVEL_RECORDS: u8 = 8;
 
+/// The first level that release 0.6.0 does not support. From it on, `tikv-auth` is on unless an
+/// operator has turned it off. No command has another result at this level.
+pub const FEATURE_LEVEL_TIKV_AUTH: u8 = 9;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

@@ -14,6 +14,8 @@ use crate::{
 pub const ARCHIVE_SETTING: &str = "archive";
 /// The copy of the settings and zone rules that the stores replicate in their placement region.
 pub const STORES_SETTING: &str = "stores";
+/// The record that an operator has chosen to run without `tikv-auth`.
+pub const TIKV_AUTH_SETTING: &str = "tikv-auth";
 
 /// A setting, and what a restore does with it.
 pub(crate) struct SettingDeclaration {
@@ -45,6 +47,11 @@ pub(crate) const SETTINGS: &[SettingDeclaration] = &[
     SettingDeclaration {
         name: STORES_SETTING,
         on_restore: OnRestore::Returns { level: FEATURE_LEVEL_RECORDS },
+    },
+    // Without it, a restore would ask for that choice again.
+    SettingDeclaration {
+        name: TIKV_AUTH_SETTING,
+        on_restore: OnRestore::Returns { level: FEATURE_LEVEL_PROMISES },
     },
     // It would make a drill or a clone tend production's history.
     SettingDeclaration { name: ARCHIVE_SETTING, on_restore: OnRestore::Stays },

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
-pub const COMMAND_VERSION: u8 = 8;
+pub const COMMAND_VERSION: u8 = 9;
 
 /// The first version, whose commands every member can apply.
 pub const COMMAND_VERSION_FIRST: u8 = 1;

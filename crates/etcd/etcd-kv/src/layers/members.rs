@@ -1,6 +1,6 @@
 //! The layer of the cluster's own records: members, stores, settings, signing keys, the feature level.
 
-use std::marker::PhantomData;
+use std::{marker::PhantomData, sync::Arc};
 
 use super::{Applier, Applying};
 use crate::{
@@ -41,6 +41,9 @@ impl<Next: Applier> Applier for Members<Next> {
             Command::Setting(change) => {
                 let apply = if cx.layers.is_replaying { settings::load } else { settings::apply };
                 if apply(staged, &change)? && setting_declarations::returns(&change.name) {
+                    if change.name == crate::TIKV_AUTH_SETTING {
+                        Arc::make_mut(&mut cx.layers.auth).reload_tikv_opt_out(&*staged)?;
+                    }
                     output.settings.push((state.applied.index + 1, change));
                 }
                 cx.layers.storage = StorageSettings::load(&*staged)?;
@@ -94,6 +97,14 @@ impl Reader {
     pub fn has_regions(&self) -> Result<bool, crate::Error> {
         Ok(self.unfinished_restore().loader.is_some()
             || store_table::read(&**self.view())?.is_some())
+    }
+
+    /// Whether the cluster has regions, and no choice is recorded for `tikv-auth`.
+    ///
+    /// # Errors
+    /// Those of [`Self::has_regions`].
+    pub fn lacks_tikv_auth_choice(&self) -> Result<bool, crate::Error> {
+        Ok(self.auth().tenants().is_tikv_auth_unset() && self.has_regions()?)
     }
 
     /// The records of accountable mode.

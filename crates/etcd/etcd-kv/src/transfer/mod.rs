@@ -382,6 +382,9 @@ impl Loader {
         &mut self,
         changes: Vec<crate::auth::AuthChange>,
     ) -> Result<Result<(), crate::auth::AuthError>, Error> {
+        if changes.contains(&crate::auth::AuthChange::TikvAuth(false)) {
+            self.load_setting(&crate::auth::tikv_opt_out(0))?;
+        }
         let mut auth = AuthStore::load(&self.staged)?;
         // The level is raised after the data is loaded.
         auth.note_level(crate::COMMAND_VERSION);

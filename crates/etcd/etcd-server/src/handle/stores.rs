@@ -24,6 +24,13 @@ impl Handle {
         self.0.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(|_| done()))));
     }
 
+    /// Proposes to turn `tikv-auth` on, with `done` as for [`Self::change_stores`]. Below feature
+    /// level 7 it fails.
+    pub fn enforce_tikv_auth(&self, done: impl FnOnce() + Send + 'static) {
+        let waiter = Waiter::Call(Box::new(|_| done()));
+        self.0.propose(&crate::tikv_auth::enforcement(), Scope::Anywhere, Some(waiter));
+    }
+
     /// Notes the highest feature level that a joined store supports, from its handshake. `None`:
     /// its connection has ended, and it may return with another build.
     pub fn note_joined_level(&self, store: u32, level_max: Option<u8>) {

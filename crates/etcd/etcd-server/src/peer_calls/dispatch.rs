@@ -34,6 +34,9 @@ use crate::repair;
 use crate::room;
 use crate::shared::{CallGuard, Shared, send, standby_seen};
 
+/// The question for the certificates that are connected to a member's TiKV API, and name no user.
+pub(crate) const TIKV_STRANGERS: &[u8] = b"\x02tikv-strangers";
+
 /// The most times that a call waits for the lessor. After that the caller retries.
 const WAITS_MAX: u32 = 4;
 
@@ -204,10 +207,13 @@ pub(crate) fn take_reply(shared: &Arc<Shared>, from: NodeId, id: u64, body: Byte
     shared.calls.answer(id, Answer::decode(body).unwrap_or(Answer::TryAgain));
 }
 
-fn respond(shared: &Shared, question: &[u8], done: impl FnOnce(Answer) + Send + 'static) {
+fn respond(shared: &Arc<Shared>, question: &[u8], done: impl FnOnce(Answer) + Send + 'static) {
     if question == standby_seen::NOTICE {
         standby_seen::note(shared);
         return done(Answer::Inspected(Bytes::new()));
+    }
+    if question == TIKV_STRANGERS {
+        return run_blocking(shared, done, |server, done| done(inspection::tikv_strangers(server)));
     }
     let respondent = match question.first() {
         Some(0) => &shared.advice.respondent,

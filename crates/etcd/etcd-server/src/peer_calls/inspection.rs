@@ -4,8 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use quorate_duties::Features;
-use quorate_etcd_api::backend::{MembersError, ServerError};
-use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_api::{
+    backend::{MembersError, ServerError},
+    handle::clients::tikv_common_names,
+};
+use quorate_etcd_kv::{COMMAND_VERSION, auth::NAMED_CLIENTS_MAX};
 use quorate_etcd_proto::inspect::{self, RaftResponse};
 use quorate_host::{Inspection, Waiter};
 use quorate_raft::{EntryId, NodeId, Role};
@@ -76,6 +79,15 @@ pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) 
     };
     let then = move |found: Result<_, _>| done(found.map_or(Answer::TryAgain, answer));
     shared.replica.inspect(Waiter::Call(Box::new(then)));
+}
+
+/// Answers [`TIKV_STRANGERS`](super::dispatch::TIKV_STRANGERS) with a name on each line. One name
+/// beyond the limit shows that there are more. It blocks.
+pub(crate) fn tikv_strangers(shared: &Shared) -> Answer {
+    let auth = Arc::clone(shared.state.reader.load().auth());
+    let names = tikv_common_names(&shared.metrics).into_iter();
+    let strangers = names.filter(|name| auth.user(name).is_none()).take(NAMED_CLIENTS_MAX + 1);
+    Answer::Inspected(strangers.collect::<Vec<_>>().join("\n").into())
 }
 
 /// Converts an inspection to its message.

@@ -24,6 +24,8 @@ pub struct Limits {
     rates: BTreeMap<String, Pair>,
     /// Whether TiKV's API enforces users and roles.
     pub tikv_auth: bool,
+    /// No choice is recorded for it, so the described one must be. Only a backup tells this.
+    pub(crate) is_tikv_auth_unset: bool,
 }
 
 impl From<TenantsResponse> for Limits {
@@ -35,18 +37,20 @@ impl From<TenantsResponse> for Limits {
             quotas: quotas.map(|it| (it.prefix.to_vec(), [it.bytes_max, it.keys_max])).collect(),
             rates: rates.collect(),
             tikv_auth: listed.tikv_auth,
+            is_tikv_auth_unset: false,
         }
     }
 }
 
 impl From<&Tenants> for Limits {
     fn from(tenants: &Tenants) -> Self {
-        Self::from(TenantsResponse {
+        let listed = Self::from(TenantsResponse {
             header: None,
             quotas: tenants.quotas().collect(),
             rates: tenants.paces().map(|it| it.usage()).collect(),
             tikv_auth: tenants.tikv_auth(),
-        })
+        });
+        Self { is_tikv_auth_unset: tenants.is_tikv_auth_unset(), ..listed }
     }
 }
 

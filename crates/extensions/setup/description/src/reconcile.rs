@@ -79,7 +79,7 @@ fn plan(declared: &Declaration, access: &Access) -> Result<(Vec<AuthChange>, Acc
     }
     record.users.keys().for_each(|name| plan.give_rights(name));
     // Last, so that TiKV's clients have their rights by then.
-    let is_on = access.limits.as_ref().map(|it| it.tikv_auth);
+    let is_on = access.limits.as_ref().filter(|it| !it.is_tikv_auth_unset).map(|it| it.tikv_auth);
     plan.changes.extend(record.tikv_auth.filter(|it| Some(*it) != is_on).map(AuthChange::TikvAuth));
     Ok((plan.changes, plan.access))
 }

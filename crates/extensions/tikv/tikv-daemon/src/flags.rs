@@ -105,7 +105,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         Modes::STORES,
         Protects::Nothing,
         |draft, value| set_bool(&mut tikv(draft).ignores_auth, value),
-        "Serve TiKV's API to every client, even while etcd's authentication is enabled.",
+        "Serve TiKV's API to clients without a certificate, while tikv-auth is off.",
     )
     .opening()
     .own(),

@@ -93,6 +93,10 @@ pub struct RestoreArgs {
     /// certificate. Use it for members without --initial-auth
     #[arg(long)]
     enable_auth: bool,
+    /// Whether TiKV's API enforces users and roles. A backup of an earlier release needs it, if it
+    /// has authentication and regions, and tikv-auth was off
+    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
+    tikv_auth: Option<String>,
     /// Leave out this user, such as one that was deleted after the backup; may be repeated
     #[arg(long, value_name = "NAME")]
     drop_user: Vec<String>,
@@ -175,7 +179,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let database = args.member.open(file)?;
     args.check_without_regions(database.had_regions(), false)?;
     let timeline = Timeline::after(database.provenance().timeline.as_ref());
-    Ok(args.make_member(file, member, timeline, |engine| super::load(&database, engine))?)
+    let had_regions = database.had_regions() == Some(true);
+    let load = |engine| super::load(&database, engine);
+    Ok(args.make_member(file, member, timeline, had_regions, load)?)
 }
 
 impl RestoreArgs {
@@ -349,6 +355,27 @@ impl RestoreArgs {
         Ok(loader.finish(applied)?)
     }
 
+    /// Records `--tikv-auth`. Without a choice the new cluster turns it on, so one is required if
+    /// the backup's cluster `had_clients` of TiKV's API under authentication.
+    fn with_tikv_auth(&self, loaded: Store, had_clients: bool) -> anyhow::Result<Store> {
+        let Some(choice) = &self.tikv_auth else {
+            let reader = loaded.reader();
+            ensure!(
+                !had_clients || !reader.auth().tenants().is_tikv_auth_unset(),
+                "the backup's cluster had authentication on and tikv-auth off. Turning that on \
+                 would stop these clients of TiKV's API: {}. Choose: add `--tikv-auth on`, and \
+                 grant the clients their keys afterwards, or leave all keys open to them with \
+                 `--tikv-auth off`",
+                reader.auth().clients_stopped_by_tikv_auth(&BTreeSet::new())
+            );
+            return Ok(loaded);
+        };
+        let applied = loaded.applied();
+        let mut loader = Loader::open(loaded.into_engine())?;
+        loader.change_auth(vec![AuthChange::TikvAuth(choice == "on")])??;
+        Ok(loader.finish(applied)?)
+    }
+
     /// The purpose of a lower level is an earlier release, which would let every client in.
     fn check_level_for_tikv_auth(&self, loaded: Store) -> anyhow::Result<Store> {
         let is_at_risk = self.member.feature_level() < FEATURE_LEVEL_TENANTS
@@ -408,19 +435,26 @@ impl RestoreArgs {
     }
 
     /// Creates the directory of `member`, with the data that `load` reads from the backup at
-    /// `path`. The new cluster begins `timeline`.
+    /// `path`. The new cluster begins `timeline`. `had_regions`: the backup's cluster is known to
+    /// have had regions, whether or not they are restored.
     pub fn make_member(
         &self,
         path: &Path,
         member: NewMember,
         timeline: Timeline,
+        had_regions: bool,
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
         let data_dir = self.member.data_dir();
         let bump_revisions = member.bump_revisions;
         let load = |engine| self.with_timeline(load(engine)?, timeline);
-        let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
-        let load = |engine| self.check_level_for_tikv_auth(self.with_description(load(engine)?)?);
+        let load = |engine| {
+            let loaded = self.with_chosen_protections(load(engine)?)?;
+            let had_clients =
+                had_regions && !self.is_for_bft() && loaded.reader().auth().is_enabled();
+            let loaded = self.with_description(self.with_chosen_auth(loaded)?)?;
+            self.check_level_for_tikv_auth(self.with_tikv_auth(loaded, had_clients)?)
+        };
         let load = |engine| self.warn_of_quota(load(engine)?);
         if self.is_for_bft() {
             let revision =

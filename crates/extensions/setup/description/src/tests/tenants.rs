@@ -131,6 +131,15 @@ fn reused_name_gets_its_rate_in_an_earlier_backup() {
 }
 
 #[test]
+fn described_off_is_recorded_in_a_backup_without_a_choice() {
+    let mut declared = declared("a", "");
+    declared.record.tikv_auth = Some(false);
+    let mut backup = Cluster::default();
+    assert_eq!(backup.apply(&declared).unwrap().last().unwrap(), "settings set tikv-auth off");
+    assert!(!store_after(&backup.0).reader().auth().tenants().is_tikv_auth_unset());
+}
+
+#[test]
 fn tenants_that_the_cluster_cannot_take_are_refused() {
     let mut only_setting = declared("a", "");
     only_setting.record.tikv_auth = Some(true);

@@ -2,8 +2,8 @@
 //!
 //! While etcd's authentication is on, TiKV's API is served only to clients that had to present a
 //! certificate, unless the operator has opened it to all. The certificate's common name is the
-//! user. A deleted user is always refused. With the setting `tikv-auth`, so is every other name
-//! that is not a user's, and a user has only the rights of its roles.
+//! user. A deleted user is always refused. Unless the setting `tikv-auth` is off, so is every
+//! other name that is not a user's, and a user has only the rights of its roles.
 //!
 //! The store opens after the process has caught up, so no check sees a state older than its start.
 //! A process that is cut off from etcd's majority can't know that authentication is still off, or
@@ -124,13 +124,9 @@ impl Access {
         check_role(self.cluster.auth(), has_role, user, is_routine)
     }
 
-    /// The finding of a cluster whose clients are not kept apart, although it has users or the
-    /// setting.
+    /// The finding of a cluster whose clients are not kept apart, although it has users.
     pub(super) fn finding(&self) -> Option<HealthFinding> {
         let (severity, what) = match self.cluster.policy() {
-            None if self.cluster.has_idle_setting() => {
-                (Warning, "tikv-auth is on, but protects nothing while authentication is off.")
-            }
             Some(policy) if !policy.is_enforced => (
                 Note,
                 "tikv-auth is off, so roles do not limit the keys of a client of TiKV's API.",

@@ -41,11 +41,6 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
     /// Whether the feature level has tenants. Called for every client request.
     fn has_tenants(&self) -> bool;
 
-    /// Whether `tikv-auth` is on while authentication is off, if this process can know it.
-    fn has_idle_setting(&self) -> bool {
-        false
-    }
-
     /// Whether the restore that made the cluster is unfinished. Called for every client request.
     fn is_restoring(&self) -> bool;
 

@@ -6,7 +6,8 @@ use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
-    FEATURE_LEVEL_STORES, StoreAdoption, StoreChange, StoreFounding, StoreStart, StoreTable,
+    FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS, StoreAdoption, StoreChange, StoreFounding,
+    StoreStart, StoreTable,
 };
 use quorate_etcd_proto::{etcdserverpb::Member, inspect::Rate};
 use quorate_etcd_server::Handle;
@@ -78,7 +79,9 @@ impl MemberStore<'_> {
                 continue;
             }
             let level = self.handle.reader().feature_level()?;
-            if level >= FEATURE_LEVEL_STORES
+            let is_first = self.handle.reader().store_table()?.is_none();
+            let needs_tenants = is_first && self.needs_tikv_auth();
+            if level >= if needs_tenants { FEATURE_LEVEL_TENANTS } else { FEATURE_LEVEL_STORES }
                 || (!has_warned && self.driver.directory.is_used().unwrap_or(true))
             {
                 return Ok(true);
@@ -96,6 +99,12 @@ impl MemberStore<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// Whether `tikv-auth` must be turned on before the first stores are bootstrapped.
+    fn needs_tikv_auth(&self) -> bool {
+        let auth = self.handle.users();
+        auth.is_enabled() && auth.tenants().is_tikv_auth_unset()
     }
 
     /// Runs the steps of [`MemberStart::next`]. Returns `None` if the process stops.
@@ -222,7 +231,11 @@ impl MemberStore<'_> {
         match step {
             StartStep::Bootstrap => {
                 self.handle.check_feature(quorate_duties::Feature::Regions)?;
-                self.propose(StoreChange::Found(self.bootstrap()?));
+                if self.needs_tikv_auth() {
+                    self.handle.enforce_tikv_auth(self.driver.wakeups.begin_proposal());
+                } else {
+                    self.propose(StoreChange::Found(self.bootstrap()?));
+                }
             }
             StartStep::Propose(change) => {
                 if let StoreChange::Lost(store) = change {
@@ -334,11 +347,6 @@ impl StoreCluster for AppliedState {
 
     fn has_tenants(&self) -> bool {
         self.handle.users().tenants().is_in_force()
-    }
-
-    fn has_idle_setting(&self) -> bool {
-        let auth = self.handle.users();
-        auth.tenants().tikv_auth() && !auth.is_enabled()
     }
 
     fn is_restoring(&self) -> bool {

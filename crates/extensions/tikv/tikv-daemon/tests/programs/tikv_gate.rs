@@ -1,5 +1,7 @@
 //! Which clients may use TiKV's API while etcd's authentication is on.
 
+#[path = "tikv_gate/choice.rs"]
+mod choice;
 #[path = "tikv_gate/roles.rs"]
 mod roles;
 
@@ -135,6 +137,8 @@ async fn opened_api_brings_two_calls_of_etcd_and_no_other() {
     let home = tempfile::tempdir().unwrap();
     let (_member, endpoint) = start(&home, "--tikv-without-auth");
     enable_auth(&endpoint);
+    assert!(ctl(&endpoint, &["raw", "get", "key"]).unwrap_err().contains("tikv-auth is off"));
+    ctl(&endpoint, &["--user=root:secret", "settings", "set", "tikv-auth", "off"]).unwrap();
     assert_eq!(ctl(&endpoint, &["raw", "get", "key"]).unwrap(), "key\nvalue\n");
     let channel = channel(&endpoint).await;
     assert!(lists_members(&channel).await && etcd_value(&channel, "other").await.is_err());
@@ -164,6 +168,7 @@ fn required_certificate_opens_the_api_and_a_plain_port_does_not() {
     let caller = site.issue("no-user", &[], &[]);
     let flags = format!("--tikv --bcrypt-cost=4 --advertise-client-urls={secure}");
     let _member = site.alone(&format!("{secure},http://{plain}"), &flags);
+    ctl_at_last(&plain, &["settings", "set", "tikv-auth", "off"]);
     enable_auth(&plain);
     let certified = |line: &str| {
         let words = site.words(&format!("--cacert @/ca --cert @/no-user --key @/no-user {line}"));

@@ -129,7 +129,7 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
         return unfinished_restore::change(session, value.as_deref(), is_forced).await;
     }
     if name == tikv_auth::NAME {
-        tikv_auth::change(session, value.as_deref(), is_forced).await?;
+        tikv_auth::change(session, value.as_deref()).await?;
         // The change is made, so placement's trouble must not fail the command.
         let of_tikv = of_placement(session).await.unwrap_or_default();
         return show(session, ask(session).await, Some(of_tikv)).await;

@@ -1,12 +1,8 @@
 //! The setting `tikv-auth`, which the key space stores with the users.
 
-use anyhow::anyhow;
 use quorate_cli_common::CliError;
 use quorate_duties::SettingOrigin;
-use quorate_etcd_proto::{
-    etcdserverpb::AuthStatusRequest,
-    inspect::{TenantsRequest, tenant_change::Change},
-};
+use quorate_etcd_proto::inspect::{TenantsRequest, tenant_change::Change};
 
 use super::SettingRow;
 use crate::{args::bad_arguments, client::session::Session, verbs::auth::quota};
@@ -27,12 +23,7 @@ pub(super) async fn row(session: &Session) -> Option<SettingRow> {
     })
 }
 
-/// Refuses to turn it on where it would protect nothing, unless that is forced.
-pub(super) async fn change(
-    session: &Session,
-    value: Option<&str>,
-    is_forced: bool,
-) -> Result<(), CliError> {
+pub(super) async fn change(session: &Session, value: Option<&str>) -> Result<(), CliError> {
     let is_on = match value {
         Some("on") => true,
         Some("off") => false,
@@ -41,12 +32,5 @@ pub(super) async fn change(
         }
     };
     let channel = session.connect().await?;
-    if is_on && !is_forced && !channel.unary(&AuthStatusRequest {}).await?.enabled {
-        return Err(anyhow!(
-            "tikv-auth protects nothing while authentication is off: run `quorate ctl auth \
-             enable` first, or confirm with --force"
-        )
-        .into());
-    }
     quota::change(&channel, Change::TikvAuth(is_on)).await.map(drop)
 }

@@ -8,7 +8,7 @@ use quorate_etcd_api::{
     handle::{kv, upgrade},
 };
 use quorate_etcd_kv::{
-    COMMAND_VERSION, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
+    COMMAND_VERSION, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, FEATURE_LEVEL_TENANTS,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_proto::{etcdserverpb::CompactionRequest, inspect::UpgradeFinalizeRequest};
@@ -67,16 +67,20 @@ impl Deployment {
         let has_spare = is_whole && self.members.len() >= 3;
         let is_plain = !has_regions && self.standby.is_none();
         let can_recover = reaches(FEATURE_LEVEL_RECOVERY);
+        // A cluster gets both authentication and regions only at a level that has `tikv-auth`.
+        let has_tenants = reaches(FEATURE_LEVEL_TENANTS);
+        let has_auth = self.expected.has_auth;
+        let allows_stores = reaches(FEATURE_LEVEL_STORES) && (has_tenants || !has_auth);
         let weights = [
             (Act::PowerCut, 2, true),
             (Act::Partition, 2, has_spare),
             (Act::Compact, 1, true),
-            (Act::EnableAuth, 2, !self.expected.has_auth),
+            (Act::EnableAuth, 2, !has_auth && (has_tenants || !has_regions)),
             (Act::Finalize, 3, is_whole && !reaches(COMMAND_VERSION)),
             (Act::AddWitness, 1, has_spare && self.witness.is_none()),
             // A parent starts with the flag, and reports that it archives nothing.
             (Act::ToggleArchive, 2, self.site.is_none()),
-            (Act::EnableRegions, 1, is_plain && reaches(FEATURE_LEVEL_STORES)),
+            (Act::EnableRegions, 1, is_plain && allows_stores),
             (Act::ChangeAdvice, 1, true),
             (Act::StartStandby, 3, is_plain && self.site.is_none()),
             (Act::AddSite, 3, self.site.is_none()),

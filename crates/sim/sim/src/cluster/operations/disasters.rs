@@ -8,7 +8,7 @@ use quorate_etcd_api::handle::{snapshot::snapshot, standby};
 use quorate_etcd_archive::{Goal, Restore};
 use quorate_etcd_disk::backup::{Database, NewMember, restore};
 use quorate_etcd_kv::{
-    COMMAND_VERSION, FEATURE_LEVEL_FIRST, Store,
+    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_TENANTS, Store,
     standby::{Advance, StandbyCall, StandbyRequest, Takeover, TakeoverStage},
 };
 use quorate_etcd_proto::etcdserverpb::SnapshotRequest;
@@ -73,6 +73,9 @@ impl Deployment {
         self.expected.forget_regions();
         let bump_revisions = if self.rng.chance(700_000) { BUMP_REVISIONS } else { 0 };
         let level = self.rng.chance(200_000).then(|| self.flags.draw_earlier_level(&mut self.rng));
+        // With authentication, the first stores wait for the level that has `tikv-auth`.
+        let needs_tenants = self.flags.has_regions && self.expected.has_auth;
+        let level = level.map(|it| if needs_tenants { it.max(FEATURE_LEVEL_TENANTS) } else { it });
         self.expected.expect_level(level.unwrap_or(COMMAND_VERSION));
         self.members = self.datacenter.provide(&self.flags)?;
         for number in &self.members {

@@ -169,6 +169,8 @@ pub(in crate::offline) fn restore(
     let timeline = surroundings.timeline(parent.as_ref(), history);
     let regions = plan_regions(args, &restore, &target, catalog, goal)?;
     let descent = descent.with_regions(regions.as_ref().map(|it| it.source.clone()));
+    let had_regions =
+        regions.is_some() || restore.had_regions().map_err(anyhow::Error::new)? == Some(true);
     let mut load = |engine| {
         // A Byzantine-safe member does not archive.
         if !args.restore.is_for_bft() {
@@ -180,7 +182,7 @@ pub(in crate::offline) fn restore(
         skip_regions(&mut member);
     }
     let Some(regions) = regions else {
-        args.restore.make_member(url, member, timeline, load)?;
+        args.restore.make_member(url, member, timeline, had_regions, load)?;
         return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);
     };
     if args.restore.is_for_bft() {
@@ -190,7 +192,7 @@ pub(in crate::offline) fn restore(
     }
     args.restore.check_level_for_regions()?;
     let loader = Loader::appoint(&mut member)?;
-    args.restore.make_member(url, member, timeline, |engine| {
+    args.restore.make_member(url, member, timeline, had_regions, |engine| {
         loader.prepare(&data_dir, || regions.write(identities.as_ref(), &data_dir))?;
         load(engine)
     })?;

@@ -74,7 +74,8 @@ pub(in crate::offline) fn restore(
     let settings =
         settings.map(|it| RegionSettings::read(it, &args.member.decryption)).transpose()?;
     let loader = regions.is_some().then(|| Loader::appoint(&mut member)).transpose()?;
-    args.make_member(name, member, timeline, |engine| {
+    let had_regions = regions.is_some() || database.and_then(Database::had_regions) == Some(true);
+    args.make_member(name, member, timeline, had_regions, |engine| {
         descent.map_or(Ok(()), |descent| descent.write(&data_dir))?;
         if let Some((regions, loader)) = regions.zip(loader.as_ref()) {
             loader.prepare(&data_dir, || {

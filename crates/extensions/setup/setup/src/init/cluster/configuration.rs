@@ -136,8 +136,6 @@ impl Configuration {
             file("ca.crt")
         );
         let mode = written.wanted.mode;
-        let tikv_auth =
-            if written.wanted.tikv_auth == Some(true) { "initial-tikv-auth: true\n" } else { "" };
         let of_mode = if mode.signs() {
             format!(
                 "consensus: {}\ntrusted-root-file: {}\nsigning-cert-file: {}\nsigning-key-file: {}\n\n\
@@ -172,7 +170,7 @@ initial-cluster: {members}
 initial-cluster-token: {token}
 initial-cluster-state: new
 initial-auth: true
-{tikv_auth}
+
 client-transport-security:
 {tls}
 peer-transport-security:

@@ -35,7 +35,7 @@ fn cluster() -> (Members, Vec<Program>, [u64; 3]) {
     let members = Members::new(3);
     let mut programs = members.start_all();
     let ids = [0, 1, 2].map(|number| members.store_of(number));
-    members.ctl("upgrade finalize 8");
+    members.ctl("upgrade finalize 9");
     stop(programs.remove(2));
     members.ctl("raw put kept value");
     (members, programs, ids)
@@ -130,7 +130,7 @@ fn stores_are_given_up_when_none_survives_and_stay_out_when_they_return() {
     let members = Members::new(2);
     let mut programs = members.start_all();
     let ids = [0, 1].map(|number| members.store_of(number));
-    members.ctl("upgrade finalize 8");
+    members.ctl("upgrade finalize 9");
     let joined = join(&members, "joined");
     wait_until("the store has joined", || members.ctl("store list").matches("Up").count() == 3);
     members.ctl("raw put old value");

@@ -183,13 +183,18 @@ async fn placement_is_refused_after_a_large_split(app: &Channel) {
 async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
     let cluster = Cluster::start();
     let root = |line: &str| cluster.run("root", line);
-    assert!(cluster.refusal("root", "settings set tikv-auth on").contains("auth enable"));
     for name in ["root", "app", "ops"] {
         root(&format!("user add {name} --no-password"));
     }
     for line in ["role add app", "user grant-role app app", "auth enable", "raw put other v"] {
         root(line);
     }
+    assert!(cluster.refusal("stranger", "raw get other").contains("is no user"));
+    for nth in 0..2 {
+        let app = cluster.connect(nth, "app").await;
+        assert!(Batches::open(app).await.delete("a", "b").await.unwrap().contains("may not write"));
+    }
+    root("settings set tikv-auth off");
     root("role grant-permission app readwrite app/ --prefix --tikv");
     root("role grant-permission app read --keyspace DEFAULT");
     let role = root("role get app");
@@ -205,9 +210,10 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
     let mut streams = Vec::new();
     for nth in 0..2 {
         let app = cluster.connect(nth, "app").await;
+        let stranger = cluster.connect(nth, "stranger").await;
         let wait = Wait::begin();
-        while may_feed(&app).await {
-            wait.pause_async("the store does not know of authentication").await;
+        while !is_served(pd::<(), ()>(&stranger, "/pdpb.PD/GetMembers", ()).await) {
+            wait.pause_async("the store does not know that the setting is off").await;
         }
         for (name, is_member) in [("app", false), ("stranger", false), ("member", true)] {
             let channel = cluster.connect(nth, name).await;
