@@ -109,6 +109,7 @@ async function withSecrets({ demo, options }, folder, use) {
     await run("put", secrets.key, secrets.value);
     for (const user of ["root", "reader"]) await run("user", "add", `${user}:${secrets.password}`);
     await run("user", "grant-role", "root", "root");
+    await run("settings", "set", "tikv-auth", "off");
     await run("auth", "enable");
     const { token } = await demo.call("auth/authenticate", { name: "root", password: secrets.password }, { node });
     await use(node, { ...secrets, token, "password's hash": "$2a$04$" });

@@ -1,13 +1,6 @@
-//! `--initial-auth` and `--initial-tikv-auth`: protect a cluster before it serves its first client.
-//!
-//! TiKV's setting needs a feature level that a new cluster reaches only once all its initial
-//! members have connected. If a member has served before that, the member that raises the level
-//! makes the change. An existing or restored cluster never gets it from the flag.
+//! `--initial-auth`: protects a cluster before it serves its first client.
 
-use quorate_etcd_kv::{
-    Command,
-    auth::{AuthChange, Caller, ROOT},
-};
+use quorate_etcd_kv::Command;
 use quorate_etcd_member::{
     INITIAL_AUTH_IS_OFF, asks_for_auth, next_initial_change, unmet_auth_requirement,
 };
@@ -22,19 +15,16 @@ pub(crate) fn due(shared: &Shared) -> Option<Command> {
     // A member publishes its client URLs only once no change is due.
     let has_served = members::list(shared).iter().any(|member| !member.client_ur_ls.is_empty());
     let reader = shared.state.reader.load();
-    let is_new = !has_served && reader.revision() == 1;
-    let change = next_initial_change(&shared.config, reader.auth(), has_served).map(Command::from);
-    change.or_else(|| due_for_tikv(shared).filter(|_| is_new))
+    next_initial_change(&shared.config, reader.auth(), has_served).map(Command::from)
 }
 
-/// The command that protects TiKV's API, for a cluster that the caller knows to be new.
+/// The command that protects TiKV's API, if the flag has just turned authentication on in a cluster
+/// with regions. It cannot come earlier, since the flag's steps count the auth revisions.
 pub(crate) fn due_for_tikv(shared: &Shared) -> Option<Command> {
     let reader = shared.state.reader.load();
-    let tenants = reader.auth().tenants();
-    // Authentication comes first, since its steps count the revisions.
-    let is_possible = reader.auth().is_enabled() && tenants.is_in_force();
-    (shared.config.has_initial_tikv_auth && is_possible && !tenants.tikv_auth())
-        .then(|| Command::By(Caller::certified(ROOT), Box::new(AuthChange::TikvAuth(true).into())))
+    let is_possible = reader.auth().is_enabled() && reader.auth().tenants().is_in_force();
+    (is_possible && reader.lacks_tikv_auth_choice().unwrap_or(true))
+        .then(crate::tikv_auth::enforcement)
 }
 
 /// The reason why this member, which has caught up, will not begin to serve.

@@ -13,10 +13,7 @@ use quorate_host::Waiter;
 use quorate_node::{PeerInfo, Scope};
 use quorate_raft::NodeId;
 
-use crate::{
-    initial_auth,
-    shared::{BootstrapState, Shared},
-};
+use crate::shared::{BootstrapState, Shared};
 
 /// Notes how this process starts.
 pub(crate) fn begin(shared: &Shared) {
@@ -69,18 +66,12 @@ pub(crate) fn raise(shared: &Arc<Shared>, then: Box<dyn FnOnce(bool) + Send>) {
     step(shared, level, then);
 }
 
-/// The step after the last level protects TiKV's API, if that is asked.
 fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
     let level_max = shared.bootstrap.lock().level_max;
-    let command = if level < level_max {
-        Command::RaiseLevel(level + 1)
-    } else if let Some(command) = initial_auth::due_for_tikv(shared).filter(|_| level == level_max)
-    {
-        command
-    } else {
+    if level >= level_max {
         *shared.bootstrap.lock() = BootstrapState::default();
         return then(true);
-    };
+    }
     let server = Arc::clone(shared);
     let applied = move |outcome: Result<_, _>| {
         if outcome.is_ok() {
@@ -91,5 +82,5 @@ fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
         server.host.beside(then);
     };
     let waiter = Waiter::Call(Box::new(applied));
-    shared.propose(&command, Scope::Anywhere, Some(waiter));
+    shared.propose(&Command::RaiseLevel(level + 1), Scope::Anywhere, Some(waiter));
 }

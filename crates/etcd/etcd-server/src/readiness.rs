@@ -203,16 +203,23 @@ fn enable_auth(shared: &Arc<Shared>) {
         initial_auth::warn_if_off(shared);
         return publish_attributes(shared);
     };
+    propose_initial(shared, &command);
+}
+
+fn propose_initial(shared: &Arc<Shared>, command: &Command) {
     let server = Arc::clone(shared);
     let proposed = command.clone();
     let then = move |applied: Result<_, _>| {
         // The change is refused if another member was quicker, so only the state tells of progress.
-        if applied.is_ok() && initial_auth::due(&server) != Some(proposed) {
-            return enable_auth(&server);
+        if applied.is_ok() && initial_auth::due(&server).as_ref() != Some(&proposed) {
+            return match initial_auth::due_for_tikv(&server).filter(|next| *next != proposed) {
+                Some(next) => propose_initial(&server, &next),
+                None => enable_auth(&server),
+            };
         }
         server.readiness.is_busy.store(false, SeqCst);
     };
-    shared.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(then))));
+    shared.propose(command, Scope::Anywhere, Some(Waiter::Call(Box::new(then))));
 }
 
 fn publish_attributes(shared: &Arc<Shared>) {

@@ -48,8 +48,6 @@ pub struct ServerConfig {
     pub new_cluster_level: u8,
     /// A cluster that has never had users gets `root`, and authentication.
     pub has_initial_auth: bool,
-    /// A cluster that is bootstrapped empty also enforces users and roles on TiKV's API.
-    pub has_initial_tikv_auth: bool,
     /// After the permanent loss of a majority: makes a new one-member cluster from this directory
     /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
@@ -223,7 +221,6 @@ impl Default for ServerConfig {
             forces_new_cluster: false,
             forced_bump_revisions: None,
             has_initial_auth: false,
-            has_initial_tikv_auth: false,
             is_accountable: false,
             account_mode: None,
             replaces_damaged: true,

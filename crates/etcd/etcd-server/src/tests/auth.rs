@@ -51,8 +51,7 @@ fn initial_auth_is_on_before_any_member_serves() {
     let config = ServerConfig { has_initial_auth: true, ..ServerConfig::default() };
     let all_serve = |cluster: &Cluster| {
         let serving = (0..3).map(|number| cluster.handle(number)).filter(crate::Handle::serves);
-        let is_right = |it: &crate::Handle| it.reader().auth().is_enabled() && !has_tikv_auth(it);
-        serving.inspect(|it| assert!(is_right(it))).count() == 3
+        serving.inspect(|it| assert!(it.has_auth())).count() == 3
     };
     // A power cut after each of the changes leaves the rest to the next start.
     for revision in 1..=3 {
@@ -69,37 +68,4 @@ fn initial_auth_is_on_before_any_member_serves() {
         cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
         assert!(!cluster.handle(leader).reader().auth().is_enabled());
     }
-}
-
-fn with_tikv_auth() -> ServerConfig {
-    ServerConfig { has_initial_auth: true, has_initial_tikv_auth: true, ..ServerConfig::default() }
-}
-
-fn has_tikv_auth(member: &crate::Handle) -> bool {
-    member.reader().auth().tenants().tikv_auth()
-}
-
-#[test]
-fn initial_tikv_auth_is_on_before_any_member_serves_and_never_returns() {
-    let mut cluster = Cluster::new(3, &with_tikv_auth());
-    cluster.run_until(|cluster| {
-        let serving = (0..3).map(|number| cluster.handle(number)).filter(crate::Handle::serves);
-        serving.inspect(|it| assert!(has_tikv_auth(it))).count() == 3
-    });
-    let leader = cluster.leader();
-    let root = quorate_etcd_kv::auth::Caller::certified(ROOT);
-    let off = Command::By(root, Box::new(AuthChange::TikvAuth(false).into()));
-    cluster.propose(leader, &off).unwrap();
-    cluster.crash_all();
-    cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
-    assert!(!has_tikv_auth(&cluster.handle(leader)));
-}
-
-#[test]
-fn initial_tikv_auth_follows_a_late_rise_of_the_level() {
-    let mut cluster = Cluster::unmet(3, &with_tikv_auth());
-    cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
-    assert!(!has_tikv_auth(&cluster.handle(0)));
-    cluster.shake_hands();
-    cluster.run_until(|cluster| has_tikv_auth(&cluster.handle(0)));
 }

@@ -257,7 +257,6 @@ impl Draft {
             is_accountable: false,
             account_mode: None,
             has_initial_auth: self.has_initial_auth,
-            has_initial_tikv_auth: self.has_initial_tikv_auth,
             forces_new_cluster: self.forces_new_cluster,
             forced_bump_revisions: self.forced_bump_revisions,
             replaces_damaged: self.replaces_damaged,
@@ -341,7 +340,7 @@ impl Draft {
         };
         (super::added::get().finish)(&mut settings)?;
         // Only now do the settings show which features the extensions enable.
-        super::table::auth::check_initial_auth(&settings.server, mode)?;
+        super::table::auth::check_initial_auth(&settings.server, self.has_initial_tikv_auth, mode)?;
         settings.server.features().union(process_features).check().map_err(|it| it.to_string())?;
         settings.warnings.extend(mode.check_flags(&self.origins)?);
         Ok(settings)

@@ -29,7 +29,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::RAFT,
         Protects::Access,
         |draft, value| values::boolean(value).map(|is_on| draft.has_initial_tikv_auth = is_on),
-        "In a new cluster, also enforce users and roles on TiKV's API. Needs --initial-auth.",
+        "Adds nothing to --initial-auth, which it needs.",
     )
     .per_member()
     .own(),
@@ -97,9 +97,10 @@ pub(super) const FLAGS: &[Flag] = &[
 /// everybody out.
 pub(in crate::flags) fn check_initial_auth(
     server: &ServerConfig,
+    has_initial_tikv_auth: bool,
     mode: Modes,
 ) -> Result<(), String> {
-    if server.has_initial_tikv_auth && !(server.has_initial_auth && mode == Modes::RAFT) {
+    if has_initial_tikv_auth && !(server.has_initial_auth && mode == Modes::RAFT) {
         return Err(
             "--initial-tikv-auth needs --initial-auth, at a member with --consensus raft: \
                     add that, or leave it out"

@@ -15,7 +15,7 @@ use crate::process::{Program, ctl, ctl_at_last, free_ports, port_flags, text};
 const OPEN: &str = "--tikv-without-auth";
 
 /// Saves `home/old.db`. With regions and authentication, only an earlier release writes it.
-fn save(home: &TempDir, has_auth: bool, had_regions: bool) {
+pub(super) fn save(home: &TempDir, has_auth: bool, had_regions: bool) {
     let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
     let guest = AuthChange::UserAdd(User { name: "guest".into(), ..User::default() });
     loader.change_auth(vec![guest]).unwrap().unwrap();

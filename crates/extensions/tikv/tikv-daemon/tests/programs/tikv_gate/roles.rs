@@ -3,6 +3,7 @@
 use std::{fs, sync::Arc};
 
 use quorate_dial::{Connector, Target};
+use quorate_etcd_kv::{SETTING_PATH, Setting, SettingRequest, TIKV_AUTH_SETTING};
 use quorate_test_support::{PATIENCE, Wait, wait_until};
 use quorate_tikv_proto::{
     changes, kvrpcpb, pdpb,
@@ -36,6 +37,11 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
+        Self::start_at(None)
+    }
+
+    /// With a feature level, the member begins from a restored backup that has the user `guest`.
+    fn start_at(level: Option<u8>) -> Self {
         let site = Site::new();
         for name in ["member", "store", "root", "app", "ops", "stranger"] {
             site.issue(name, &["127.0.0.1"], &[]);
@@ -43,6 +49,17 @@ impl Cluster {
         let ports = [free_ports(), free_ports()];
         let urls = ports.map(|port| format!("https://127.0.0.1:{port}"));
         let peers = ports.map(|port| format!("http://127.0.0.1:{}", port + 1));
+        if let Some(level) = level {
+            let home = tempfile::tempdir().unwrap();
+            super::choice::save(&home, false, false);
+            let line = format!(
+                "snapshot restore old.db --feature-level={level} --name=member --data-dir={}
+                 --initial-advertise-peer-urls={}",
+                site.words("@/member.data")[0],
+                peers[0]
+            );
+            assert!(Program::start_in(home.path(), &line).ended().0.success());
+        }
         let start = |nth: usize, name: &str, more: &str| {
             let [client, peer] = [&urls[nth], &peers[nth]];
             let log = site.words(&format!("@/{name}.log")).remove(0);
@@ -289,6 +306,36 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
         let app = cluster.connect(nth, "app").await;
         assert!(!is_served(pd::<(), ()>(&app, "/pdpb.PD/GetMembers", ()).await));
     }
+}
+
+#[tokio::test]
+async fn finalize_names_the_clients_that_roles_would_stop() {
+    let cluster = Cluster::start_at(Some(8));
+    let root = |line: &str| cluster.run("root", line);
+    root("settings set tikv-auth off");
+    for line in ["user add root --no-password", "user add app --no-password", "role add app"] {
+        root(line);
+    }
+    root("user grant-role app app");
+    root("role grant-permission app readwrite app/ --prefix --tikv");
+    root("auth enable");
+    // Without the record of that choice, the state is the one that release 0.6.0 leaves.
+    let replace = Some(Setting { version: 1, value: "".into() });
+    let forget = SettingRequest { name: TIKV_AUTH_SETTING.into(), replace };
+    let emptied: Setting =
+        pd(&cluster.connect(0, "root").await, SETTING_PATH, forget).await.unwrap();
+    assert_eq!(emptied.value, "");
+
+    root("auth enable");
+    let _connected = Batches::open(cluster.connect(0, "stranger").await).await;
+    let refusal = cluster.refusal("root", "upgrade finalize 9");
+    for named in [r#"TiKV's keys: "guest";"#, r#"other keys: "app";"#, r#""stranger""#] {
+        assert!(refusal.contains(named), "{refusal}");
+    }
+    cluster.run("stranger", "raw put other v");
+    root("settings set tikv-auth on");
+    assert!(root("upgrade finalize 9").contains("feature level 9"));
+    assert!(cluster.refusal("stranger", "raw get other").contains("is no user"));
 }
 
 #[tokio::test]
