@@ -52,6 +52,9 @@ pub(crate) struct Directory {
     retained: Mutex<BTreeMap<u64, u64>>,
     /// Their sum.
     pub(crate) retained_bytes: AtomicU64,
+    /// The files that have left the manifest and are not removed yet, each with whether that was
+    /// before the end of the last full compaction.
+    replaced: Mutex<BTreeMap<u64, bool>>,
     /// Set when the engine is dropped: another one may own the names from then on.
     is_closed: RwLock<bool>,
 }
@@ -105,6 +108,7 @@ impl Directory {
             config,
             retained: Mutex::default(),
             retained_bytes: AtomicU64::new(0),
+            replaced: Mutex::default(),
             has_damage: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             counters: Counters::default(),
@@ -206,9 +210,21 @@ impl Directory {
 
     /// Counts a file that has left the manifest, until it is unused.
     pub(crate) fn retain(&self, number: u64, size_bytes: u64) {
+        lock(&self.replaced).entry(number).or_default();
         if lock(&self.retained).insert(number, size_bytes).is_none() {
             self.retained_bytes.fetch_add(size_bytes, Relaxed);
         }
+    }
+
+    /// Makes [`Self::awaits_removals`] hold until the replaced files are gone, and also `others`.
+    pub(crate) fn await_removals(&self, others: impl Iterator<Item = u64>) {
+        let mut replaced = lock(&self.replaced);
+        replaced.values_mut().for_each(|is_awaited| *is_awaited = true);
+        replaced.extend(others.map(|number| (number, true)));
+    }
+
+    pub(crate) fn awaits_removals(&self) -> bool {
+        lock(&self.replaced).values().any(|is_awaited| *is_awaited)
     }
 
     pub(crate) fn has_unused(&self) -> bool {
@@ -222,7 +238,11 @@ impl Directory {
             self.cache.forget(&unused);
             self.open_files.close(&unused);
         }
-        unused.into_iter().try_for_each(|number| self.remove(&self.table_path(number)))
+        for number in unused {
+            self.remove(&self.table_path(number))?;
+            lock(&self.replaced).remove(&number);
+        }
+        Ok(())
     }
 
     /// Removes the file at `path` if it is there.

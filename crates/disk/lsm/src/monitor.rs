@@ -102,6 +102,12 @@ impl LsmMonitor {
         lock(&self.store).upgrade()
     }
 
+    /// Whether a file that was replaced before the end of the last full compaction is still on the
+    /// disk, as for a view. It may hold the values that this compaction has dropped.
+    pub fn keeps_dropped_values(&self) -> bool {
+        self.store().is_some_and(|store| store.directory.awaits_removals())
+    }
+
     /// The statistics; `None` if no engine is running. Never waits for the disk.
     pub fn stats(&self) -> Option<LsmStats> {
         let (files, _) = self.store()?.newest().ok()?;

@@ -21,6 +21,7 @@
 //! keep old segments alive. When more than half of the closed segments (and one segment more) is
 //! dead, the oldest one's live entries are copied forward, a bounded amount per round, until it can
 //! be retired. A segment is retired only after the records that made it dead are synced.
+//! A recycled file keeps its old bytes, until [`Wal::begin_erasure`] has all files replaced.
 //!
 //! **Order of durability**, which the code below keeps: batch, sync, mark, report; a full segment's
 //! sync, then the next one's name, then its header, then its first batch; the sync of a compaction
@@ -36,6 +37,7 @@
 
 mod batch;
 mod config;
+mod erasure;
 mod error;
 mod format;
 mod fuzz;

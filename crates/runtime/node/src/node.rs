@@ -293,6 +293,19 @@ impl Node {
         self.visit(group, &mut Call { now, log, out }, |group, _| group.rewind(applied));
     }
 
+    /// Compacts the log of `group` up to `upto`, also if the settings or a lagging member would
+    /// keep those entries. Does nothing until a checkpoint covers them.
+    pub fn cut_log(
+        &mut self,
+        now: Mono,
+        group: GroupId,
+        upto: Index,
+        log: &mut dyn LogStore,
+        out: &mut NodeEffects,
+    ) {
+        self.visit(group, &mut Call { now, log, out }, |group, round| group.cut_log(upto, round));
+    }
+
     /// Whether this node leads `group`, and [`Self::finish`] may append proposals to its log.
     #[inline]
     pub fn has_proposals_to_append(&self, group: GroupId) -> bool {

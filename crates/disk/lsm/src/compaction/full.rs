@@ -1,54 +1,76 @@
 //! A full compaction: pushes everything that was flushed before it down to the bottom level.
 //!
-//! It drains the levels in turn, each of the files that it had when the compaction reached it. So
-//! it ends however fast new files arrive.
+//! It drains the levels in turn, each of what it had when the compaction reached it. So it ends
+//! however fast new files arrive. Other steps may meanwhile merge those entries into new files of
+//! the same level, so a level between the first and the bottom is swept by key.
 
-use super::due::Work;
+use std::collections::BTreeMap;
+
+use super::{Step, due::Work};
 use crate::{
+    keys::SpanBuf,
     store::FileSet,
     tree::{BOTTOM, RunPosition, Tree},
 };
 
-#[derive(Clone, Copy)]
 pub(crate) struct FullCompaction {
     level: u8,
     /// Files and runs with lower numbers were there when it reached the level.
     number: u64,
+    /// The keys of each table that the sweep of the level has not passed.
+    unswept: BTreeMap<String, SpanBuf>,
 }
 
 impl FullCompaction {
     pub(crate) fn begin(number: u64) -> Self {
-        Self { level: 0, number }
+        Self { level: 0, number, unswept: BTreeMap::new() }
     }
 
     /// The next work and its table; `None` at the end.
     pub(crate) fn next(&mut self, files: &FileSet) -> Option<(String, Work)> {
         loop {
             let mut trees = files.trees.iter();
-            let due = trees.find_map(|(name, tree)| Some((name.clone(), self.work(tree)?)));
+            let due = trees.find_map(|(name, tree)| Some((name.clone(), self.work(name, tree)?)));
             if due.is_some() || self.level == BOTTOM {
                 return due;
             }
-            *self = Self { level: self.level + 1, number: files.directory.next_number() };
+            let level = self.level + 1;
+            let unswept = files.trees.iter().filter_map(|(name, tree)| {
+                let end = tree.run(RunPosition::level(level)).last()?.end.to_vec();
+                Some((name.clone(), SpanBuf { start: Vec::new(), end: Some(end) }))
+            });
+            let unswept = unswept.collect();
+            *self = Self { level, number: files.directory.next_number(), unswept };
         }
     }
 
-    fn work(self, tree: &Tree) -> Option<Work> {
+    /// Takes note of the step that carries out the last [`Self::next`].
+    pub(crate) fn advance(&mut self, table: &str, step: &Step) {
+        let pushed = step.inputs.first().and_then(|upper| upper.keys.end.as_ref());
+        if let (Some(unswept), Some(end)) = (self.unswept.get_mut(table), pushed)
+            && *end > unswept.start
+        {
+            unswept.start.clone_from(end);
+        }
+    }
+
+    fn work(&self, table: &str, tree: &Tree) -> Option<Work> {
         if self.level == 0 {
             let is_due = tree.runs_in(0).any(|(place, _)| place.number.0 < self.number);
             return is_due.then_some(Work::DrainLevel0);
         }
-        let nth = tree.run(RunPosition::level(self.level)).iter().position(|segment| {
+        let mut run = tree.run(RunPosition::level(self.level)).iter();
+        if self.level < BOTTOM {
+            let unswept = self.unswept.get(table)?.span();
+            let nth = run.position(|segment| !segment.span().intersect(unswept).is_empty())?;
+            return Some(Work::PushDown(self.level, nth));
+        }
+        let nth = run.position(|segment| {
             segment.file.number < self.number
-                && (self.level < BOTTOM
-                    || segment.file.format < segment.file.directory.format()
+                && (segment.file.format < segment.file.directory.format()
                     || segment.is_cut()
                     || segment.tally.deletions > 0)
         })?;
-        Some(if self.level < BOTTOM {
-            Work::PushDown(self.level, nth)
-        } else {
-            Work::Rewrite(BOTTOM, nth..nth + 1)
-        })
+        Some(Work::Rewrite(BOTTOM, nth..nth + 1))
     }
 }

@@ -19,9 +19,11 @@ use super::{
 use crate::{
     directory::lock,
     keys::{Span, SpanBuf},
+    manifest::Manifest,
     segment::Run,
     store::{Editor, FileSet, Store, tree_of},
     table::writer::Purpose,
+    tree,
 };
 
 /// The segments that one job surveys: more than a step writes.
@@ -147,20 +149,25 @@ impl Store {
     }
 
     /// The next work of a full compaction, which ends if there is none.
-    fn full_work(&self, files: &FileSet) -> Option<(String, Work)> {
+    fn full_work(&self, files: &FileSet, manifest: &Manifest) -> Option<(String, Work)> {
         let mut full = lock(&self.full);
         let due = full.as_mut()?.next(files);
-        full.take_if(|_| due.is_none());
+        if full.take_if(|_| due.is_none()).is_some() {
+            // A manifest that is deferred keeps replaced files too.
+            let newest = tree::files(&files.trees);
+            let durable = manifest.durable.iter().flat_map(|trees| tree::files(trees).into_keys());
+            self.directory.await_removals(durable.filter(|number| !newest.contains_key(number)));
+        }
         due
     }
 
     /// Plans and claims the most urgent step that can run beside the others. A step that has to
     /// wait reserves its part of the table, or less urgent ones could take turns in blocking it.
     fn claim(&self) -> Result<Option<(String, Arc<Step>, Purpose)>, Error> {
-        let claims = &mut lock(&self.editor).claims;
+        let Editor { manifest, claims } = &mut *lock(&self.editor);
         let (files, _) = self.newest()?;
         let is_idle = files.due.is_empty() && claims.is_empty();
-        let full = is_idle.then(|| self.full_work(&files)).flatten();
+        let full = is_idle.then(|| self.full_work(&files, manifest)).flatten();
         let mut waiting = Vec::new();
         for (table, work) in files.due.iter().chain(&full) {
             let tree = files.trees.get(table);
@@ -172,7 +179,11 @@ impl Store {
             let mut others = claims.iter().chain(&waiting);
             if !others.any(|other| other.overlaps(table, &step.levels(), step.keys())) {
                 claims.push(claim);
-                let is_paced = lock(&self.full).is_none();
+                let mut running = lock(&self.full);
+                if let Some(running) = running.as_mut().filter(|_| full.is_some()) {
+                    running.advance(table, &step);
+                }
+                let is_paced = running.is_none();
                 return Ok(Some((table.clone(), step, Purpose::Compaction { is_paced })));
             }
             rare!("compaction waits for another");
@@ -217,7 +228,6 @@ mod tests {
     use crate::{
         LsmConfig,
         directory::Directory,
-        manifest::Manifest,
         table::writer::RunWriter,
         tree::{RunPosition, Tree, Trees},
     };

@@ -198,3 +198,40 @@ fn compaction_is_paced_unless_it_is_behind() {
         assert_eq!(limiter.0.load(Relaxed), if is_paced { written } else { 0 });
     }
 }
+
+/// Between its steps, other steps merge the deletions into new files of their level.
+#[test]
+fn a_full_compaction_under_writes_leaves_no_deleted_value_in_any_file() {
+    const SECRET: [u8; 40] = [0xa5; 40];
+
+    let vfs = MemoryVfs::new();
+    let (mut engine, monitor) = crate::workload::monitored(&vfs);
+    let holds_secret = || {
+        let has = |content: Vec<u8>| content.windows(SECRET.len()).any(|bytes| bytes == SECRET);
+        table_files(&vfs).iter().any(|(path, _)| has(vfs.content(path).unwrap()))
+    };
+    let secrets = || (0..2_000).step_by(100);
+    write(&mut engine, secrets(), Some(&SECRET));
+    write(&mut engine, shuffled(2_000).into_iter().filter(|key| key % 100 != 0), Some(&[7; 40]));
+    write(&mut engine, secrets(), None);
+    engine.commit(Batch::new(), Durability::Durable).unwrap();
+    let old = engine.view().unwrap();
+    engine.begin_full_compaction();
+    for round in 0.. {
+        assert!(round < 10_000, "it does not end");
+        if round % 8 == 0 {
+            let mut batch = Batch::new();
+            secrets().for_each(|key| batch.put(DATA, number(key + 1), [8; 40]));
+            engine.commit(batch, Durability::Durable).unwrap();
+        }
+        engine.next_compaction().unwrap().into_iter().for_each(|step| step());
+        if !engine.compaction().unwrap().is_full {
+            break;
+        }
+    }
+    assert!(monitor.keeps_dropped_values() && holds_secret());
+    drop(old);
+    engine.end_flush().unwrap();
+    engine.remove_released_files().unwrap();
+    assert!(!monitor.keeps_dropped_values() && !holds_secret());
+}

@@ -48,7 +48,7 @@ impl Wal {
             return Ok(rewrites);
         };
         if self.rewrites.segment != oldest || self.rewrites.spans.is_empty() {
-            if !self.is_mostly_dead() {
+            if !self.is_mostly_dead() && !self.segments.is_erasing() {
                 return Ok(rewrites);
             }
             let mut spans = self.index.spans_in(oldest);

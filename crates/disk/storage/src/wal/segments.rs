@@ -110,6 +110,8 @@ pub(super) struct Segments {
     spares_max: usize,
     live: BTreeMap<u64, Segment>,
     spares: Vec<PathBuf>,
+    /// Segments with lower numbers are being erased, so their files are not reused.
+    erased_below: u64,
 }
 
 pub(super) fn file_name(number: u64) -> String {
@@ -140,7 +142,15 @@ impl Segments {
     pub(super) fn new(vfs: Arc<dyn Vfs>, dir: &Path, limits: (u64, usize), found: &Found) -> Self {
         let spares = found.spares.iter().map(|name| dir.join(name)).collect();
         let (segment_bytes, spares_max) = limits;
-        Self { vfs, dir: dir.to_owned(), segment_bytes, spares_max, live: BTreeMap::new(), spares }
+        Self {
+            vfs,
+            dir: dir.to_owned(),
+            segment_bytes,
+            spares_max,
+            live: BTreeMap::new(),
+            spares,
+            erased_below: 0,
+        }
     }
 
     pub(super) fn path(&self, number: u64) -> PathBuf {
@@ -228,8 +238,7 @@ impl Segments {
             Some(spare) => (spare, size_bytes),
             None => (self.create_file(&path, size_bytes)?, PREWRITE_BYTES),
         };
-        let sync_dir = self.vfs.sync_dir(&self.dir);
-        sync_dir.map_err(|e| error::io(&self.dir, "sync directory", e))?;
+        self.sync_dir()?;
         let salt = self.vfs.random().map_err(|e| error::io(&path, "draw a salt", e))?;
         let bytes = SegmentHeader { size_bytes, salt, ..header }.encode();
         file.write_all_at(&bytes, 0).map_err(|e| error::io(&path, "write the header", e))?;
@@ -237,6 +246,27 @@ impl Segments {
         let segment = Segment::new(file, path, size_bytes, unwritten_from);
         self.live.insert(header.number, segment);
         Ok(salt)
+    }
+
+    pub(super) fn sync_dir(&self) -> Result<(), LogError> {
+        self.vfs.sync_dir(&self.dir).map_err(|e| error::io(&self.dir, "sync directory", e))
+    }
+
+    pub(super) fn remove_spares(&mut self) -> Result<(), LogError> {
+        while let Some(spare) = self.spares.pop() {
+            self.vfs.remove(&spare).map_err(|e| error::io(&spare, "remove", e))?;
+        }
+        Ok(())
+    }
+
+    /// Has the segments below `number` removed when they are retired.
+    pub(super) fn erase_below(&mut self, number: u64) {
+        self.erased_below = number;
+    }
+
+    /// Whether such a segment is left.
+    pub(super) fn is_erasing(&self) -> bool {
+        self.oldest().is_some_and(|oldest| oldest < self.erased_below)
     }
 
     fn take_spare(
@@ -278,7 +308,7 @@ impl Segments {
         let spare = self.dir.join(format!("{SPARE_PREFIX}{number:016x}"));
         // An interrupted segment creation may have left a spare with this number.
         let is_needless = self.spares.len() >= self.spares_max || self.spares.contains(&spare);
-        if size_bytes != self.segment_bytes || is_needless {
+        if size_bytes != self.segment_bytes || is_needless || number < self.erased_below {
             return self.vfs.remove(&path).map_err(|e| error::io(&path, "remove", e));
         }
         self.vfs.rename(&path, &spare).map_err(|e| error::io(&path, "rename", e))?;

@@ -58,6 +58,12 @@ pub enum Error {
     /// The state in this directory does not continue in its log.
     #[error("the state and the log in {} don't belong together", .0.display())]
     StateAndLogDiffer(PathBuf),
+    /// A stopped member has yet to apply a compaction or a snapshot, so its files keep old values.
+    #[error(
+        "deleted values may still be on disk: the member was stopped before it had applied its \
+         log; start it, and run quorate ctl defrag"
+    )]
+    CompactionUnapplied,
     /// A voter of etcd has this id, which is reserved here.
     #[error("no voter can have the id {0:x}")]
     ReservedId(u64),

@@ -12,11 +12,15 @@ use std::{
     sync::Arc,
 };
 
-use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
-use quorate_etcd_kv::{Committed, Reader, Rewritten, Store, TABLES, sites::SiteRules};
+use quorate_engine::{Batch, Direction, Durability, Engine, View};
+use quorate_etcd_kv::{
+    Budget, Command, Committed, Reader, Rewritten, Store, TABLES, sites::SiteRules,
+};
 use quorate_host::{Bootstrap, SYSTEM_GROUP, log_unopened, owner};
-use quorate_node::{Entry, Envelope, GroupLog, LogStore};
-use quorate_raft::{EntryId, EntryKind, EntryMeta, EntryRange, Index, Membership, Term};
+use quorate_node::{Entry, Envelope, GroupLog, LogRecord, LogStore};
+use quorate_raft::{
+    EntryId, EntryKind, EntryMeta, EntryRange, Index, Membership, SnapshotMeta, Term,
+};
 use quorate_storage::{EngineConfig, StateDir, Wal, WalConfig, salvage_entries};
 use quorate_vfs::{Open, OverlayVfs, Vfs};
 
@@ -28,6 +32,9 @@ use crate::backup::{
 /// The bytes that are copied, or read from the log, at a time.
 pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
 
+/// The [`Budget`] of one commit of a purge.
+const PURGE_STEPS: usize = 16_384;
+
 /// A data directory that is open as its server would open it, and locked.
 #[derive(Debug)]
 pub struct StoppedMember {
@@ -36,6 +43,8 @@ pub struct StoppedMember {
     last: EntryId,
     /// The voters after `last`.
     membership: Option<Membership>,
+    /// Where the log would start without the applied entries; `None` if it does not lead to the state.
+    applied: Option<SnapshotMeta>,
     site_rules: Option<&'static SiteRules>,
 }
 
@@ -84,10 +93,16 @@ impl StoppedMember {
         if entries.term_at(index) == Some(Term(applied.term)) {
             // Until the first change or snapshot, the log does not name the members.
             let initial = || quorate_host::RecoveredIdentity::find(vfs, data_dir);
-            let membership = last_membership(&mut log, &entries)?
-                .or_else(|| Some(initial()?.identity.membership()));
+            let mut at = |index| -> Result<_> {
+                let logged = membership_at(&mut log, &entries, index)?;
+                Ok(logged.or_else(|| Some(initial()?.identity.membership())))
+            };
+            let last = EntryId { term: Term(applied.term), index };
+            let applied = at(index)?.map(|membership| SnapshotMeta { last, membership });
+            let last = entries.last();
+            let membership = at(last.index)?;
             let log = Log::Intact(log.into());
-            return Ok(Self { log, store, last: entries.last(), membership, site_rules: None });
+            return Ok(Self { log, store, last, membership, applied, site_rules: None });
         }
         // A crash came before the log recorded an installed snapshot.
         let is_ahead = installed.is_some_and(|head| head.index == index.0)
@@ -100,6 +115,7 @@ impl StoppedMember {
             store,
             last: EntryId { term: Term(applied.term), index },
             membership: None,
+            applied: None,
             site_rules: None,
         })
     }
@@ -120,7 +136,14 @@ impl StoppedMember {
             term: entries.last().map_or(applied.term, |entry| entry.meta.term),
             index: Index(applied.index.0 + entries.len() as u64),
         };
-        Ok(Self { log: Log::Salvaged(entries), store, last, membership: None, site_rules: None })
+        Ok(Self {
+            log: Log::Salvaged(entries),
+            store,
+            last,
+            membership: None,
+            applied: None,
+            site_rules: None,
+        })
     }
 
     /// Whether it was [salvaged](Self::salvage).
@@ -155,12 +178,42 @@ impl StoppedMember {
         absent.filter(|it| !it.is_witness()).map(|it| it.0).collect()
     }
 
-    /// Rewrites the state without its free space. Returns its size before and after, in bytes.
+    /// Rewrites the state without its free space and the log without its applied entries, so that
+    /// no file holds a compacted value. Returns the state's size before and after, in bytes.
     ///
     /// # Errors
-    /// Those of the disk. The old file or the new one is intact.
+    /// Those of the disk, or [`Error::CompactionUnapplied`]. The member is intact.
     pub fn defragment(mut self, meter: Meter<'_>) -> Result<(u64, u64)> {
-        let SizeBytes { total: before, in_use, .. } = self.store.size()?;
+        let before = self.store.size()?.total;
+        while self.store.purge_within(&mut Budget::new(PURGE_STEPS))? {}
+        self.store.checkpoint()?;
+        self.rewrite_state(meter)?;
+        self.erase_log()?;
+        Ok((before, self.store.size()?.total))
+    }
+
+    fn erase_log(&mut self) -> Result<()> {
+        let (Log::Intact(log), Some(base)) = (&mut self.log, &self.applied) else {
+            return Err(Error::CompactionUnapplied);
+        };
+        if base.last.index > Index(0) {
+            log.append(&[LogRecord::Compacted { group: SYSTEM_GROUP, base }])?;
+        }
+        log.begin_erasure()?;
+        while !log.continue_erasure()? {}
+        let mut rest = EntryRange { first: base.last.index.next(), last: self.last.index };
+        while !rest.is_empty() {
+            let entries = self.log.read(rest)?;
+            if entries.iter().any(may_compact) {
+                return Err(Error::CompactionUnapplied);
+            }
+            rest.first.0 += entries.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn rewrite_state(&mut self, meter: Meter<'_>) -> Result<()> {
+        let in_use = self.store.size()?.in_use;
         let mut tell = Stage::Defragment.begin(in_use, meter);
         if self.store.file_compaction().is_some() {
             self.store.begin_full_file_compaction();
@@ -173,12 +226,12 @@ impl StoppedMember {
                 return Err(damage.into());
             }
             tell(in_use);
-            return Ok((before, self.store.size()?.total));
+            return Ok(());
         }
         loop {
             match self.store.rewrite(COPIED_BYTES_MAX)? {
                 Rewritten::Partly { copied_bytes } => tell(copied_bytes),
-                Rewritten::Wholly(_) => return Ok((before, self.store.size()?.total)),
+                Rewritten::Wholly(_) => return Ok(()),
                 Rewritten::Failed(error) => return Err(error.into()),
             }
         }
@@ -269,9 +322,28 @@ fn open_state(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<(StateDir, Store)> 
     Ok((dir, store))
 }
 
-fn last_membership(log: &mut Wal, entries: &GroupLog<EntryMeta>) -> Result<Option<Membership>> {
-    let Some(offset) = entries.entries.iter().rposition(|it| it.kind == EntryKind::Membership)
-    else {
+/// Whether applying `entry` may compact the history.
+fn may_compact(entry: &Entry) -> bool {
+    if entry.meta.kind != EntryKind::Normal {
+        return false;
+    }
+    let command = Envelope::open(&entry.payload).ok().map(|it| Command::decode(it.command));
+    match command {
+        Some(Ok(Command::By(_, inner))) => matches!(*inner, Command::Compaction(_)),
+        Some(Ok(command)) => matches!(command, Command::Compaction(_) | Command::Standby(_)),
+        Some(Err(_)) | None => true,
+    }
+}
+
+/// The membership after entry `upto`, if the log names it.
+fn membership_at(
+    log: &mut Wal,
+    entries: &GroupLog<EntryMeta>,
+    upto: Index,
+) -> Result<Option<Membership>> {
+    let count = usize::try_from(upto.0 - entries.base().index.0).unwrap_or(usize::MAX);
+    let mut earlier = entries.entries.iter().take(count);
+    let Some(offset) = earlier.rposition(|it| it.kind == EntryKind::Membership) else {
         return Ok(entries.base.as_ref().map(|base| base.membership.clone()));
     };
     let index = Index(entries.base().index.0 + 1 + offset as u64);

@@ -22,7 +22,10 @@ mod layers;
 
 use std::{
     fmt,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::Ordering::{Relaxed, SeqCst},
+    },
 };
 
 use anyhow::Context;
@@ -88,8 +91,11 @@ pub struct KvMachine {
     hash_is_stale: bool,
     /// The time at which the current purge began.
     purging_since: Option<Mono>,
-    /// The time at which the running checkpoint began, and the number of versions purged by then.
-    checkpointing: Option<(Mono, u64)>,
+    /// The time at which the running checkpoint began, the number of versions purged by then, and
+    /// the applied index.
+    checkpointing: Option<(Mono, u64, u64)>,
+    /// The index of the last completed checkpoint.
+    checkpointed: u64,
     /// The versions purged before the last completed checkpoint. Only those have left the file and
     /// its size.
     purged_durably: u64,
@@ -235,7 +241,8 @@ impl StateMachine for KvMachine {
         self.store.checkpoint()?;
         self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
         self.purged_durably = self.store.purged_versions();
-        Ok(Index(self.store.applied().index))
+        self.checkpointed = self.store.applied().index;
+        Ok(Index(self.checkpointed))
     }
 
     fn log_bytes_max(&self) -> u64 {
@@ -253,11 +260,14 @@ impl StateMachine for KvMachine {
     fn wants_checkpoint(&self) -> bool {
         // A finished purge asks for one too: a physical compaction is answered only when its
         // removals are durable.
-        self.store.wants_checkpoint() || (!self.purging && !self.is_purged())
+        self.store.wants_checkpoint()
+            || (!self.purging && !self.is_purged())
+            || self.delays_erasure()
     }
 
     fn begin_checkpoint(&mut self) -> anyhow::Result<Option<Job>> {
-        self.checkpointing = Some((self.shared.host.clock.now(), self.store.purged_versions()));
+        let now = self.shared.host.clock.now();
+        self.checkpointing = Some((now, self.store.purged_versions(), self.store.applied().index));
         Ok(Some(self.store.begin_checkpoint()?))
     }
 
@@ -265,7 +275,8 @@ impl StateMachine for KvMachine {
         if !self.store.end_checkpoint()? {
             return Ok(false);
         }
-        if let Some((begun, purged)) = self.checkpointing.take() {
+        if let Some((begun, purged, index)) = self.checkpointing.take() {
+            self.checkpointed = self.checkpointed.max(index);
             self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
             self.purged_durably = self.purged_durably.max(purged);
         }
@@ -277,6 +288,7 @@ impl StateMachine for KvMachine {
     /// state keep their views.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.chain.as_ref().map_or(Ok(()), |chain| chain.before_snapshot())?;
+        self.shared.defragments.installs.fetch_add(1, SeqCst);
         self.replaced.extend(self.migrator.restore(&self.shared, &mut self.store, install)?);
         self.begin_with_new_state()
     }
@@ -434,6 +446,7 @@ impl KvMachine {
             hash_is_stale: false,
             purging_since: None,
             checkpointing: None,
+            checkpointed: reader.applied().index,
             purged_durably: 0,
             owes_checkpoint: false,
             defragmenter: Defragmenter::default(),
@@ -449,6 +462,7 @@ impl KvMachine {
     /// Reloads all that is kept beside the store, which was opened anew.
     fn begin_with_new_state(&mut self) -> anyhow::Result<()> {
         (self.checkpointing, self.purged_durably) = (None, 0);
+        self.checkpointed = self.store.applied().index;
         self.shared.keys.forget();
         let reader = self.store.reader();
         self.layers_restored(&reader)?;

@@ -38,7 +38,7 @@ use quorate_raft::NodeId;
 
 use super::forwarding::ASK_AGAIN_AFTER;
 use super::{Handle, layers::grows};
-use crate::maintenance::{defragment, space_alarm};
+use crate::maintenance::{defragment, erasure, space_alarm};
 use crate::members::{health_check, promotion, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
@@ -425,7 +425,7 @@ impl Backend for Handle {
     }
 
     async fn defragment(&self) -> Result<(), ServerError> {
-        defragment::run(&self.0).await
+        erasure::run(&self.0).await
     }
 
     fn watches(&self) -> &Arc<Watches> {

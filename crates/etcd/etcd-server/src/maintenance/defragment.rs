@@ -1,9 +1,9 @@
 //! Defragmentation: rewrites the state's file to return its free space to the system.
 //!
-//! A client requests it, or the member does when a compaction has left most of the file free. The
-//! apply side copies in small steps between its runs ([`Store::rewrite`]), so reads never wait and
-//! a write waits for at most one step. The log-structured engine makes no copy: its jobs run a
-//! full compaction.
+//! A client's [`erasure`](super::erasure) requests it, or the member does when a compaction has
+//! left most of the file free. The apply side copies in small steps between its runs
+//! ([`Store::rewrite`]), so reads never wait and a write waits for at most one step. The
+//! log-structured engine makes no copy: its jobs run a full compaction.
 
 use std::{
     sync::atomic::Ordering::{Relaxed, SeqCst},
@@ -11,7 +11,6 @@ use std::{
 };
 
 use quorate_engine::{Engine, SizeBytes};
-use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{Rewritten, Store};
 use quorate_host::nanoseconds;
 use quorate_raft::Mono;
@@ -20,8 +19,8 @@ use crate::shared::Shared;
 
 /// The bytes that one step copies.
 const STEP_BYTES: usize = 64 << 10;
-/// A rewrite is skipped with less free space than this, beyond a quarter of the live data for the
-/// engine's overhead.
+/// A rewrite that has nothing to erase is skipped with less free space than this, beyond a quarter
+/// of the live data for the engine's overhead.
 const FREE_BYTES_MIN: u64 = 2 << 20;
 /// The disk space that a copy leaves free, two log segments. A member stops when its log has no
 /// room.
@@ -47,30 +46,23 @@ fn compacted_bytes(shared: &Shared) -> u64 {
     shared.config.engine.keys.monitor.stats().map_or(0, |stats| stats.compacted_bytes)
 }
 
-fn ask(shared: &Shared) -> u64 {
+/// Requests a rewrite, and returns the request's number.
+pub(super) fn ask(shared: &Shared) -> u64 {
     let number = shared.defragments.asked.fetch_add(1, SeqCst) + 1;
     shared.replica.wake_machine();
     number
 }
 
-/// Waits until no rewrite is under way.
-pub(crate) async fn wait_until_idle(shared: &Shared) {
+/// Lets a client's call wait before it looks again.
+pub(super) async fn pause(shared: &Shared) {
     let clock = &shared.host.clock;
-    while shared.metrics.defragmenting.get() > 0 {
-        clock.sleep_until(clock.now().after(nanoseconds(LOOK_INTERVAL))).await;
-    }
+    clock.sleep_until(clock.now().after(nanoseconds(LOOK_INTERVAL))).await;
 }
 
-/// Requests a rewrite and waits for it. The rewrite continues if the caller leaves.
-pub(crate) async fn run(shared: &Shared) -> Result<(), ServerError> {
-    let number = ask(shared);
-    let clock = &shared.host.clock;
-    loop {
-        clock.sleep_until(clock.now().after(nanoseconds(LOOK_INTERVAL))).await;
-        let (answered, failure) = shared.defragments.answered.lock().clone();
-        if answered >= number {
-            return failure.map_or(Ok(()), |words| Err(ServerError::Internal(words)));
-        }
+/// Waits until no rewrite is under way.
+pub(crate) async fn wait_until_idle(shared: &Shared) {
+    while shared.metrics.defragmenting.get() > 0 {
+        pause(shared).await;
     }
 }
 
@@ -87,6 +79,9 @@ pub(crate) struct Defragmenter {
     compacting_from: Option<u64>,
     /// The bytes that compaction had written until then.
     compacted_before: u64,
+    /// The log index up to which the rewrite under way erases, and up to which the last one has.
+    erasing: u64,
+    erased: u64,
 }
 
 impl Defragmenter {
@@ -133,7 +128,16 @@ impl Defragmenter {
         if is_log_structured {
             if let Some(old_file_bytes) = self.compacting_from.take() {
                 store.end_file_compaction()?;
-                self.succeed(shared, begun, old_file_bytes, store.size()?);
+                // Compaction sets damaged ranges aside, with all their old values.
+                if let Some(damage) = store.reader().damage() {
+                    let words = format!(
+                        "deleted values stay in a damaged file, so defragment again when the \
+                         member has repaired it: {damage}"
+                    );
+                    self.end(shared, Some(words));
+                } else {
+                    self.succeed(shared, begun, old_file_bytes, store.size()?);
+                }
             } else {
                 self.compacting_from = Some(before.total);
                 self.compacted_before = compacted_bytes(shared);
@@ -165,17 +169,20 @@ impl Defragmenter {
         shared.metrics.defragment_seconds.observe(took);
         shared.state.sizes.total.store(file_bytes, Relaxed);
         self.left = Some(after);
+        self.erased = self.erasing;
         self.end(shared, None);
     }
 
     fn begin(&mut self, shared: &Shared, size: SizeBytes, is_log_structured: bool) {
         self.taken = shared.defragments.asked.load(SeqCst);
+        self.erasing = shared.defragments.erases_upto.load(SeqCst);
         let SizeBytes { total: file_bytes, in_use: live_bytes, .. } = size;
         let is_as_left = |left: SizeBytes| file_bytes <= left.total && live_bytes >= left.in_use;
         let is_dense = file_bytes < live_bytes + live_bytes / 4 + FREE_BYTES_MIN
             || self.left.is_some_and(is_as_left);
-        // A full compaction of dense files rewrites little.
-        if is_dense && !is_log_structured && shared.config.defragment_step_bytes.is_none() {
+        // Free pages keep their old bytes, and a full compaction of dense files rewrites little.
+        let is_needed = self.erasing > self.erased || is_log_structured;
+        if is_dense && !is_needed && shared.config.defragment_step_bytes.is_none() {
             tracing::info!(file_bytes, live_bytes, "Skipping defragmentation: no space to reclaim");
             return self.end(shared, None);
         }

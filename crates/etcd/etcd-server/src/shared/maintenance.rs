@@ -11,6 +11,10 @@ pub(crate) struct Defragments {
     pub(crate) asked: AtomicU64,
     /// The last that was answered, and why it failed if it did.
     pub(crate) answered: Mutex<(u64, Option<String>)>,
+    /// What was removed up to this log index has to leave the files. It is raised before `asked`.
+    pub(crate) erases_upto: AtomicU64,
+    /// The number of snapshots whose install has begun.
+    pub(crate) installs: AtomicU64,
 }
 
 /// A member's state of its own NOSPACE alarm.

@@ -5,6 +5,7 @@ mod backups;
 mod callers;
 mod directories;
 mod entry_times;
+mod erasure;
 mod extensions;
 mod features;
 mod flight;

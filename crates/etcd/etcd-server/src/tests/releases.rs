@@ -229,7 +229,11 @@ fn an_export_changes_nothing_and_a_defragmentation_loses_nothing() {
         }
         let disk = disk(release, "lone");
         let stopped = StoppedMember::open(&shared(&disk), &config().data_dir).unwrap();
-        stopped.defragment(&mut |_| {}).unwrap();
+        // Some were killed before their state had the compaction.
+        let outcome = stopped.defragment(&mut |_| {});
+        let is_unapplied =
+            matches!(outcome, Err(quorate_etcd_disk::backup::Error::CompactionUnapplied));
+        assert!(outcome.is_ok() || is_unapplied, "{release}: {outcome:?}");
         let state = disk.content(&config().data_dir.join("state/state")).unwrap();
         assert!(state.starts_with(b"QRSTATE\x02"), "{release}");
         assert_whole(&served(disk).handle(0).reader(), release, "hashkv.txt");

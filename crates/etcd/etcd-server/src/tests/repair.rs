@@ -352,10 +352,7 @@ fn member_that_stalls_between_the_parts_of_a_revocation_gets_a_snapshot() {
         cluster.propose(leader, &Command::Put(put)).unwrap();
     }
     let follower = (leader + 1) % 3;
-    let handle = cluster.handle(follower);
-    cluster.wait(handle.defragment()).unwrap();
     cluster.pass_ms(6_000);
-    drop(handle);
     spoil(&mut cluster, follower, &in_index(50));
     cluster.drops_repairs = true;
     submit(&mut cluster, &Command::LeaseRevoke(LeaseRevokeRequest { id: LEASE }));

@@ -145,7 +145,10 @@ fn only_the_table_files_that_streams_retain_count_against_them() {
     for _ in 0..14 {
         stalled.push(open(&mut cluster));
         overwrite(&mut cluster, 1);
-        cluster.wait(cluster.handle(0).defragment()).unwrap();
+        // The call itself would wait for the streams.
+        let handle = cluster.handle(0);
+        let _ = pin!(handle.defragment()).poll(&mut Context::from_waker(Waker::noop()));
+        cluster.pass_ms(100);
     }
     assert!(matches!(next(&mut stalled[0]), Poll::Ready(Some(Err(ServerError::ViewTakenBack)))));
 }

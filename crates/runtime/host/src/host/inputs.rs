@@ -34,6 +34,8 @@ pub(crate) enum RaftInput {
     Remove(GroupId, Waiter<()>),
     /// The group's new state machine has applied the entries up to this index.
     Rewind(GroupId, Index, Waiter<()>),
+    /// Erases the first group's entries up to this index from the log's files.
+    EraseLog(Index, Waiter<()>),
     /// The outcome of writing a group's tombstone.
     Retired(GroupId, anyhow::Result<()>),
     /// Wakes the loop, usually because entries were applied that it waits for.

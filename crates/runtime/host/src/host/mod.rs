@@ -315,6 +315,13 @@ impl Host {
         }
     }
 
+    /// Drops the first group's entries up to `upto` once a checkpoint covers them, and replaces the
+    /// log's files, so that none holds a dropped entry. A leader first waits for the followers that
+    /// are taking those entries. The work goes on if `waiter` is abandoned.
+    pub fn erase_log(&self, upto: quorate_raft::Index, waiter: Waiter<()>) {
+        self.ask(RaftInput::EraseLog(upto, waiter));
+    }
+
     /// Queues a request that is never refused for lack of room. Its waiter gets an error if the
     /// loop has stopped.
     pub(crate) fn ask(&self, input: RaftInput) {
@@ -322,6 +329,7 @@ impl Host {
             RaftInput::Add(_, waiter)
             | RaftInput::Remove(_, waiter)
             | RaftInput::Rewind(_, _, waiter)
+            | RaftInput::EraseLog(_, waiter)
             | RaftInput::Read(_, waiter)
             | RaftInput::Change(_, _, waiter),
         ) = self.raft.put_awaited(input)

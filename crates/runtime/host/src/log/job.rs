@@ -29,10 +29,22 @@ pub(crate) struct LogJob {
     pub(crate) start: WriteStart,
     /// It is a write that returns the log before its sync.
     pub(crate) overlaps: bool,
+    /// The step of an erasure that follows the write. The job leaves the next one here.
+    pub(crate) erasure: Option<ErasureStep>,
     /// The term of the log's last entry and the commit index, for the injected bug that forgets
     /// votes.
     #[cfg(feature = "mutants")]
     pub(crate) forget: Option<(crate::bugs::Breaks, quorate_raft::Term, Index)>,
+}
+
+/// How far the [erasure](HostLog::erase) of the log's files has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErasureStep {
+    Begin,
+    Continue,
+    Done,
+    /// It has ended, because the disk is full.
+    NoRoom,
 }
 
 /// What a job does with the log.
@@ -121,7 +133,19 @@ impl LogJob {
             self.log.append(&records)?;
         }
         appended();
-        if pending.is_some() { Ok(()) } else { self.log.sync() }
+        if pending.is_some() {
+            return Ok(());
+        }
+        self.log.sync()?;
+        if let Some(step) = &mut self.erasure {
+            *step = match self.log.erase(*step == ErasureStep::Begin) {
+                Ok(true) => ErasureStep::Done,
+                Ok(false) => ErasureStep::Continue,
+                Err(LogError::Full { .. }) => ErasureStep::NoRoom,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(())
     }
 }
 

@@ -33,7 +33,7 @@ pub use self::{
     port::{EXTERNAL_LOG_MARKER, HostLog, OpenLog},
 };
 pub(crate) use self::{
-    job::{CompletedJob, EndedSync, LogJob, LogQueue},
+    job::{CompletedJob, EndedSync, ErasureStep, LogJob, LogQueue},
     overlap::SYNCS_MAX,
     writer::LogWriter,
 };

@@ -1,6 +1,6 @@
 //! The log as a host needs it: the write-ahead log, or one that the program keeps elsewhere.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, io};
 
 use quorate_node::{GroupLog, LogError, LogRecord, LogStore};
 use quorate_raft::{EntryMeta, GroupId};
@@ -38,6 +38,16 @@ pub trait HostLog: LogStore + fmt::Debug {
     ) -> Result<Option<PendingSync>, LogError> {
         self.append(records).map(|()| None)
     }
+
+    /// Takes a step toward files that hold no dropped entry; the first if it `begins`. Returns
+    /// whether that was the last.
+    ///
+    /// # Errors
+    /// After [`LogError::Full`] the log is still usable. Any other error is final.
+    fn erase(&mut self, _begins: bool) -> Result<bool, LogError> {
+        let source = io::ErrorKind::Unsupported.into();
+        Err(LogError::Io { location: "the log".into(), what: "erase".into(), source })
+    }
 }
 
 impl HostLog for Wal {
@@ -58,5 +68,12 @@ impl HostLog for Wal {
         records: &[LogRecord<'_>],
     ) -> Result<Option<PendingSync>, LogError> {
         self.append_overlapped(records)
+    }
+
+    fn erase(&mut self, begins: bool) -> Result<bool, LogError> {
+        if begins {
+            self.begin_erasure()?;
+        }
+        self.continue_erasure()
     }
 }

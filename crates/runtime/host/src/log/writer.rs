@@ -21,7 +21,7 @@ use quorate_raft::{EntryRange, GroupId, IoToken, Mono};
 
 use super::{
     HostLog,
-    job::{CompletedJob, EndedSync, Fetched, LogJob, ReadRange, Work},
+    job::{CompletedJob, EndedSync, ErasureStep, Fetched, LogJob, ReadRange, Work},
     overlap::{Overlap, SMALL_BATCH_BYTES_MAX, SYNCS_MAX, WriteStart},
 };
 
@@ -63,6 +63,8 @@ pub(crate) struct LogWriter {
     counts: BTreeMap<GroupId, (u64, u64)>,
     /// Staged records wait, so that the next write is larger. Reads go on.
     pub(crate) holds_writes: bool,
+    /// The erasure under way. Each write takes one step of it, also one without records.
+    pub(crate) erasure: Option<ErasureStep>,
     /// The batches whose jobs have returned the log and which are not durable, oldest first.
     unsynced: VecDeque<UnsyncedBatch>,
     /// When the last job was made.
@@ -106,6 +108,7 @@ impl LogWriter {
             staged_before: 0,
             counts: BTreeMap::new(),
             holds_writes: false,
+            erasure: None,
             unsynced: VecDeque::new(),
             lent_at: Mono(0),
             has_just_synced: false,
@@ -229,7 +232,10 @@ impl LogWriter {
         let is_full = self.unsynced.len() >= if overlaps { SYNCS_MAX } else { 1 };
         let waits = reads_first || self.holds_writes || is_full;
         let (io, bytes) = if waits { (Vec::new(), 0) } else { self.next_batch() };
-        let (last, work) = match (io.is_empty(), wanted.is_empty()) {
+        let is_due =
+            |step: &_| !waits && matches!(step, ErasureStep::Begin | ErasureStep::Continue);
+        let erasure = self.erasure.filter(is_due);
+        let (last, work) = match (io.is_empty() && erasure.is_none(), wanted.is_empty()) {
             (true, true) => {
                 self.log = Some(log);
                 return None;
@@ -242,13 +248,14 @@ impl LogWriter {
         };
         self.last = last;
         self.lent_at = now;
-        let is_small = bytes <= SMALL_BATCH_BYTES_MAX;
+        let is_small = bytes <= SMALL_BATCH_BYTES_MAX && erasure.is_none();
         Some(LogJob {
             log,
             work,
             queued_at: now,
             start: WriteStart { is_alone: self.unsynced.is_empty(), is_small },
-            overlaps: overlaps && last == LastJob::Write,
+            overlaps: overlaps && last == LastJob::Write && erasure.is_none(),
+            erasure,
             #[cfg(feature = "mutants")]
             forget: None,
         })
@@ -299,8 +306,9 @@ impl LogWriter {
         written: CompletedJob,
     ) -> anyhow::Result<Vec<(GroupId, IoToken)>> {
         let CompletedJob { job, outcome, unsynced, took_ns } = written;
-        let LogJob { log, work, queued_at, start, .. } = job;
+        let LogJob { log, work, queued_at, start, erasure, .. } = job;
         self.log = Some(log);
+        self.erasure = erasure.or(self.erasure);
         if matches!(work, Work::Read(_)) {
             self.fetched = outcome.context("the log can't be read")?;
             return Ok(Vec::new());

@@ -39,6 +39,7 @@ mod active_groups;
 mod bugs;
 mod echoes;
 mod effects;
+mod erasure;
 mod groups;
 mod hung_disk;
 mod inspect;
@@ -59,7 +60,9 @@ use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, earliest};
 use quorate_raft::{GroupId, Index, Mono, NodeId, SnapshotMeta, Term, View};
 
 pub(crate) use self::echoes::Echoes;
-use self::{active_groups::ActiveGroups, inspect::Inspections, notices::Notices};
+use self::{
+    active_groups::ActiveGroups, erasure::Erasures, inspect::Inspections, notices::Notices,
+};
 use crate::{
     bugs::Bug,
     datadir::{SYSTEM_GROUP, flight_files::Reason},
@@ -95,6 +98,7 @@ pub struct RaftLoop {
     new_reads: BTreeMap<GroupId, Vec<Waiter<()>>>,
     /// Pending requests for a group's Raft state.
     inspections: Inspections,
+    erasures: Erasures,
     notices: Notices,
     /// The group and the receiver of each message that could not be sent. The next round reports
     /// them to the node, so that a leader stops sending entries to an unreachable peer.
@@ -169,6 +173,7 @@ impl RaftLoop {
             reads_begun: 0,
             new_reads: BTreeMap::new(),
             inspections: Inspections::default(),
+            erasures: Erasures::default(),
             notices: Notices::default(),
             unsent: BTreeSet::new(),
             changes: BTreeMap::new(),
@@ -199,7 +204,8 @@ impl RaftLoop {
         let pending =
             self.active.oldest_proposal().map(|since| since.after(self.proposal_timeout_ns()));
         let write = self.log.has_held_write().then(|| self.write_due());
-        earliest([self.node.next_deadline(), inspections, pending, write, self.end_at])
+        let erasure = self.erasures.look_at;
+        earliest([self.node.next_deadline(), inspections, pending, write, erasure, self.end_at])
             .filter(|_| !self.is_stalled_by_bug())
     }
 
@@ -289,6 +295,9 @@ impl RaftLoop {
         self.active.end_waits(limit);
         if self.log_hangs_at.is_some_and(|at| at <= now && self.must_end_calls(now, at)) {
             self.end_calls(now);
+        }
+        if self.erasures.look_at.is_some_and(|at| at <= now) {
+            self.advance_erasure(now);
         }
         self.step_node(now)?;
         self.execute_effects(now)?;
@@ -407,6 +416,7 @@ impl RaftLoop {
             RaftInput::Rewind(group, applied, waiter) => {
                 waiter.give(self.rewind(now, group, applied), &mut WakeBatch::default());
             }
+            RaftInput::EraseLog(upto, waiter) => self.erasures.push(now, upto, waiter),
             RaftInput::Retired(group, outcome) => self.retired(group, outcome),
             RaftInput::LogDone(done) => self.end_job(now, *done)?,
             RaftInput::LogSynced(ended) => self.end_sync(now, *ended)?,

@@ -82,6 +82,7 @@ impl RaftLoop {
         drop(self.host.log.take(|_| true, || now.0));
         self.host.log.set_unsynced_since(None);
         self.inspections.end(&mut batch);
+        self.erasures.end(&mut batch);
         let removing = std::mem::take(&mut self.removing).into_values().flatten();
         let reads = std::mem::take(&mut self.reads).into_values().flat_map(|(_, waiters)| waiters);
         let new = std::mem::take(&mut self.new_reads).into_values().flatten();
@@ -99,6 +100,7 @@ impl RaftLoop {
                 RaftInput::Read(_, waiter)
                 | RaftInput::Remove(_, waiter)
                 | RaftInput::Rewind(_, _, waiter)
+                | RaftInput::EraseLog(_, waiter)
                 | RaftInput::Change(_, _, waiter) => {
                     waiter.give(Err(Error::Stopped), &mut batch);
                 }

@@ -70,6 +70,17 @@ impl Group {
         }
     }
 
+    /// Compacts the log up to `upto`, whoever needs those entries, if the state machine holds them
+    /// durably.
+    pub(crate) fn cut_log(&mut self, upto: Index, round: &mut Round<'_>) {
+        if self.core.view().compacted.index < upto && upto <= self.checkpoint.min(self.applied) {
+            while self.holds.limit().is_some_and(|limit| limit < upto) {
+                self.holds.give_up_first();
+            }
+            self.compact_log_to(upto, round);
+        }
+    }
+
     /// Lowers `upto` to what [`Self::keep_log_bytes`] allows.
     fn before_kept(&self, upto: Index) -> Index {
         self.kept_after.map_or(upto, |kept| kept.min(upto))

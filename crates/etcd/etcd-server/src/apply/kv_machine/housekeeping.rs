@@ -4,7 +4,7 @@
 //! None of it changes what a command does, so each member keeps its own pace. Writes wait while the
 //! apply loop does a step, so the steps are small; a hash runs in a background job.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::SeqCst};
 
 use anyhow::Context;
 use quorate_etcd_kv::{Budget, Reader};
@@ -35,6 +35,11 @@ impl KvMachine {
     /// Whether all compacted revisions have left the file.
     pub(super) fn is_purged(&self) -> bool {
         !self.purging && self.purged_durably == self.store.purged_versions()
+    }
+
+    /// Whether a client's `defrag` waits for a checkpoint.
+    pub(super) fn delays_erasure(&self) -> bool {
+        self.checkpointed < self.shared.defragments.erases_upto.load(SeqCst)
     }
 
     /// Whether to purge when idle. During a checkpoint, the second half of the memtable is reserved
@@ -77,7 +82,7 @@ impl KvMachine {
     /// and for a hash, which reads the old file. A full compaction ends only between two jobs, when
     /// replaced files are gone.
     pub(super) fn must_defragment(&self) -> bool {
-        let may_begin = self.is_purged() && !self.hashing;
+        let may_begin = self.is_purged() && !self.hashing && !self.delays_erasure();
         self.compactions == 0 && self.defragmenter.is_due(&self.shared, &self.store, may_begin)
     }
 
