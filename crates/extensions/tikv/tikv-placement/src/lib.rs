@@ -20,10 +20,12 @@
 mod clock;
 mod copies;
 mod coverage;
+mod former_ends;
 mod load;
 mod operator;
 mod oracle;
 mod plan;
+mod redundancy;
 mod scheduler;
 mod state;
 mod table;

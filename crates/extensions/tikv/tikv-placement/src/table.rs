@@ -16,6 +16,8 @@ use bytes::Bytes;
 use quorate_tikv_region::{RangeIndex, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
+use crate::former_ends::FormerEnds;
+
 /// A store's report of one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionReport {
@@ -56,6 +58,8 @@ pub struct RegionEntry {
     /// The time until which the scheduler does not change a client's placement.
     pub manual_until: Duration,
     leader: Option<ReplicaId>,
+    /// The first known version at which the region had this end.
+    end_since: u64,
 }
 
 impl RegionEntry {
@@ -101,6 +105,7 @@ pub struct RegionTable {
     oversized: BTreeSet<RegionId>,
     /// The regions whose replica each store has last reported as damaged.
     damaged: BTreeMap<StoreId, BTreeSet<RegionId>>,
+    former_ends: FormerEnds,
 }
 
 impl RegionTable {
@@ -130,6 +135,7 @@ impl RegionTable {
         for id in displaced {
             if let Some(old) = self.remove(id) {
                 self.unlist(&old.descriptor);
+                self.former_ends.keep(&old.descriptor, old.end_since);
             }
         }
         let mut entry = RegionEntry {
@@ -139,6 +145,7 @@ impl RegionTable {
             range_since: now,
             manual_until: Duration::ZERO,
             leader: None,
+            end_since: region.epoch.version,
         };
         if let Some(old) = self.remove(region.id) {
             self.unlist(&old.descriptor);
@@ -147,6 +154,13 @@ impl RegionTable {
             if old.descriptor.epoch.version == region.epoch.version {
                 (entry.measured, entry.range_since) = (old.measured, old.range_since);
             }
+            if old.descriptor.end == region.end {
+                entry.end_since = old.end_since;
+            } else {
+                self.former_ends.keep(&old.descriptor, old.end_since);
+            }
+        } else {
+            entry.end_since = self.former_ends.resume(region);
         }
         for replica in region.replicas() {
             self.by_store.entry(replica.store()).or_default().insert(region.id);
@@ -180,6 +194,16 @@ impl RegionTable {
         self.entries.get(&region)
     }
 
+    /// The end that a region had at `version`, if this table has seen it. The region may be gone.
+    pub fn end_at(&self, region: RegionId, version: u64) -> Option<&Bytes> {
+        let has_it = |it: &&RegionEntry| {
+            it.descriptor.has_range()
+                && (it.end_since..=it.descriptor.epoch.version).contains(&version)
+        };
+        let present = self.get(region).filter(has_it).map(|it| &it.descriptor.end);
+        present.or_else(|| self.former_ends.find(region, version))
+    }
+
     /// The region that contains `key`.
     pub fn find(&self, key: &[u8]) -> Option<&RegionEntry> {
         self.get(self.ranges.find(key)?)
@@ -188,6 +212,11 @@ impl RegionTable {
     /// The region that contains the keys just below `key`.
     pub fn before(&self, key: &[u8]) -> Option<&RegionEntry> {
         self.get(self.ranges.before(key)?)
+    }
+
+    /// The region without an end.
+    pub fn last(&self) -> Option<&RegionEntry> {
+        self.get(self.ranges.last()?)
     }
 
     /// The first `limit` regions that overlap `[start, end)`; `None` if there is a hole among them.

@@ -53,6 +53,12 @@ impl RangeIndex {
         (end.is_empty() || *key <= **end).then_some(*id)
     }
 
+    /// The region without an end.
+    pub fn last(&self) -> Option<RegionId> {
+        let (_, (end, id)) = self.by_start.last_key_value()?;
+        end.is_empty().then_some(*id)
+    }
+
     /// The regions that overlap `[start, end)`, in key order. An empty `end` is unbounded.
     pub fn overlapping<'a>(
         &'a self,

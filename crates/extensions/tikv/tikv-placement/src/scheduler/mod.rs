@@ -31,6 +31,7 @@ use std::{
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 
 use self::round::Round;
+pub(crate) use self::stores::LOCATION_LABELS;
 pub use self::stores::{DiskState, StoreCondition, StoreLocation, StoreProfile};
 use crate::{
     CopyFacts, LoadTable, PlanCause, PlanDraft, PlanState, RegionPlan, RegionTable, SchedulerMode,

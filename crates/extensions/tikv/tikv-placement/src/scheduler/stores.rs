@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::StoreStage;
 
 /// The labels that place a store, from the widest, each with the cost of two replicas sharing it.
-const LOCATION_LABELS: [(&str, u64); 3] = [("zone", 1 << 24), ("rack", 1 << 12), ("host", 1)];
+pub(crate) const LOCATION_LABELS: [(&str, u64); 3] =
+    [("zone", 1 << 24), ("rack", 1 << 12), ("host", 1)];
 /// A store keeps this fraction of its room free.
 const RESERVE_DIVISOR: u64 = 10;
 
@@ -69,6 +70,11 @@ impl StoreLocation {
     pub fn zone(&self) -> &str {
         let [zone, ..] = &self.0;
         zone
+    }
+
+    /// The labels that name its zone at `depth` 0, its rack at 1, and its host at 2.
+    pub(crate) fn domain(&self, depth: usize) -> &[String] {
+        self.0.get(..=depth).unwrap_or(&self.0)
     }
 
     /// The cost of having a replica in both places: 0 in different zones.
