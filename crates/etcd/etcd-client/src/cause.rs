@@ -181,6 +181,11 @@ pub fn is_unknown_route(body: &str) -> bool {
     body.starts_with("404")
 }
 
+/// Whether `text` is how PD's routes refuse a query parameter that their release lacks.
+pub fn is_unknown_parameter(text: &str) -> bool {
+    text.starts_with("the parameter ") && text.contains(" is not supported")
+}
+
 /// Whether a connection failed because the peer sent a TLS alert. The text is that of rustls.
 pub fn is_tls_alert(error: &str) -> bool {
     error.contains("fatal alert")

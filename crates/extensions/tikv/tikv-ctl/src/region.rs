@@ -43,12 +43,21 @@ pub(crate) enum RegionVerb {
         raw: bool,
     },
     /// Merge a region into its neighbour, moving it to the neighbour's stores first
-    Merge { source: u64, target: u64 },
+    Merge {
+        source: u64,
+        target: u64,
+        /// Merge even if the region's keys then have fewer replicas, or fewer zones
+        #[arg(long)]
+        force: bool,
+    },
     /// Move a region's replicas to exactly these stores, each by its id, name or client address
     Move {
         id: u64,
         #[arg(required = true)]
         stores: Vec<String>,
+        /// Move even if the region then has fewer replicas, or fewer zones
+        #[arg(long)]
+        force: bool,
     },
     /// Transfer a region's leadership to a store, by its id, name or client address
     TransferLeader { id: u64, store: String },
@@ -69,6 +78,10 @@ pub(crate) enum RegionVerb {
 /// Runs a verb of `region`.
 pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliError> {
     let pd = PdHttp::connect(session).await?;
+    let is_forced = matches!(
+        verb,
+        RegionVerb::Merge { force: true, .. } | RegionVerb::Move { force: true, .. }
+    );
     let operator = match verb {
         RegionVerb::List => {
             let json: Value = pd.get("regions").await?;
@@ -93,10 +106,10 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
             let keys: Vec<_> = keys.into_iter().map(|key| form(&bytes(key))).collect();
             json!({ "name": "split-region", "keys": keys })
         }
-        RegionVerb::Merge { source, target } => {
+        RegionVerb::Merge { source, target, .. } => {
             json!({ "name": "merge-region", "source_region_id": source, "target_region_id": target })
         }
-        RegionVerb::Move { id, stores } => {
+        RegionVerb::Move { id, stores, .. } => {
             let stores = ids_of(&pd, &stores).await?;
             json!({ "name": "transfer-region", "region_id": id, "to_store_ids": stores })
         }
@@ -105,7 +118,11 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
             json!({ "name": "transfer-leader", "region_id": id, "to_store_id": store })
         }
     };
-    pd.post("operators", &operator).await?;
+    if is_forced {
+        pd.post_forced("operators", &operator).await?;
+    } else {
+        pd.post("operators", &operator).await?;
+    }
     session.show(&Done { text: "OK".to_owned(), header: None })
 }
 

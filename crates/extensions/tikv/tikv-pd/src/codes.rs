@@ -19,7 +19,7 @@ quorate_duties::finding_codes! {
 
     REPLICAS_DIFFER = "replicas-differ",
         "Two replicas of a region had different data at the same index of its log.",
-        "Save a backup and check both disks. Then replace the wrong replica with `quorate ctl region move`.";
+        "Save a backup and check both disks. Then replace the wrong replica with `quorate ctl region move`, which needs `--force` if no store is spare.";
 
     PLACEMENT_NO_LEADER = "placement-no-leader",
         "A store knows no leader of placement, so it has no timestamps, transactions, splits or repairs.",

@@ -89,6 +89,18 @@ impl PdHttp {
         serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
     }
 
+    /// The same with the parameter `force`. A store of 0.6.0 refuses it, and needs none.
+    pub async fn post_forced(&self, path: &str, request: &Value) -> anyhow::Result<Value> {
+        let is_unknown = |error: &anyhow::Error| {
+            matches!(error.downcast_ref(), Some(PdError::Rejected { status: 400, text })
+                if cause::is_unknown_parameter(text))
+        };
+        match self.post(&format!("{path}?force=true"), request).await {
+            Err(error) if is_unknown(&error) => self.post(path, request).await,
+            answer => answer,
+        }
+    }
+
     async fn accepted(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Bytes> {
         let (status, body) = self.exchange(method, path, body).await?;
         if status.is_success() {

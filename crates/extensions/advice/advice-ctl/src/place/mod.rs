@@ -33,7 +33,13 @@ pub(crate) enum PlaceVerb {
     /// Like plan, but also show the other candidates' costs and why some are forbidden
     Explain(PlaceArgs),
     /// Make a plan and apply it
-    Apply(PlaceArgs),
+    Apply {
+        #[command(flatten)]
+        args: PlaceArgs,
+        /// Apply it even if it drops or loosens a zone rule, or leaves a region in fewer zones
+        #[arg(long)]
+        force: bool,
+    },
     /// Remove all rules that pin regions to zones, including their constraints
     Clear,
 }
@@ -71,8 +77,9 @@ impl Finding<'_> {
 
 /// Runs a verb of `place`.
 pub(crate) async fn run(session: &Session, verb: PlaceVerb) -> Result<(), CliError> {
-    let (PlaceVerb::Plan(args) | PlaceVerb::Explain(args) | PlaceVerb::Apply(args)) = &verb else {
-        regions::store_rules(session, Vec::new()).await?;
+    let (PlaceVerb::Plan(args) | PlaceVerb::Explain(args) | PlaceVerb::Apply { args, .. }) = &verb
+    else {
+        regions::clear_rules(session).await?;
         return session.show(&Done { text: "OK".to_owned(), header: None });
     };
     let topology = quorate_topology_file::read(&args.topology)?;
@@ -82,12 +89,15 @@ pub(crate) async fn run(session: &Session, verb: PlaceVerb) -> Result<(), CliErr
     }
     session.show(&report::plan(&topology, &findings))?;
     findings.iter().try_for_each(|finding| finding.choice().map(drop))?;
-    if matches!(verb, PlaceVerb::Apply(_)) {
+    if let PlaceVerb::Apply { force, .. } = verb {
         let (prefixes, ranges): (Vec<_>, Vec<_>) =
             findings.iter().partition(|finding| finding.data.api == DataApi::Etcd);
+        for finding in &prefixes {
+            owners::check_site(session, &topology, finding).await?;
+        }
         if !ranges.is_empty() {
             let rules = ranges.into_iter().map(|finding| regions::rule(&topology, finding));
-            regions::store_rules(session, rules.collect::<anyhow::Result<_>>()?).await?;
+            regions::add_rules(session, rules.collect::<anyhow::Result<_>>()?, force).await?;
         }
         for finding in prefixes {
             owners::hand_over(session, &topology, finding).await?;

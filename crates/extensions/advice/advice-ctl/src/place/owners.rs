@@ -180,3 +180,23 @@ pub(super) async fn hand_over(
         None => site::revoke(session, prefix, false, true).await,
     }
 }
+
+/// Refuses a choice that [`hand_over`] would fail on, so that no part of the plan is applied.
+pub(super) async fn check_site(
+    session: &Session,
+    topology: &Topology,
+    finding: &Finding<'_>,
+) -> Result<(), CliError> {
+    let Some(site) = finding.choice()?.site.and_then(|at| topology.sites.get(at)) else {
+        return Ok(());
+    };
+    let name = topology.name(site.place);
+    if site::admin(session, AdminRequest::status()).await?.sites.iter().any(|it| it.name == name) {
+        return Ok(());
+    }
+    Err(anyhow!(
+        "the parent has no site {name:?}, so nothing is changed: add the site, or remove it from \
+         the topology file"
+    )
+    .into())
+}

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Finding, SYNC, amount};
 
+const RULES: &str = "quorate/rules";
+
 #[derive(Deserialize, Serialize)]
 pub(super) struct Rule {
     start_key: String,
@@ -114,7 +116,7 @@ impl RegionSurvey {
                 "{count} clients, such as {first}, are in no place's `networks`, and are left out"
             ));
         }
-        let Rules { replicas, rules } = pd.get("quorate/rules").await?;
+        let Rules { replicas, rules } = pd.get(RULES).await?;
         let serving = self.stores.iter().filter(|store| store.state == "serving");
         let places: Vec<usize> = serving.filter_map(|store| zone(topology, store)).collect();
         let mut findings = Vec::new();
@@ -221,8 +223,25 @@ pub(super) fn rule(topology: &Topology, finding: &Finding<'_>) -> anyhow::Result
     Ok(Rule { start_key, end_key, permitted, zones, leader: topology.name(layout.leader).into() })
 }
 
-/// Replaces all rules. The scheduler then makes the plans.
-pub(super) async fn store_rules(session: &Session, rules: Vec<Rule>) -> anyhow::Result<()> {
+/// Stores `new` in place of the rules that they overlap, and keeps the others. Placement refuses
+/// the loss of a rule unless it `is_forced`. The scheduler then makes the plans.
+pub(super) async fn add_rules(
+    session: &Session,
+    new: Vec<Rule>,
+    is_forced: bool,
+) -> anyhow::Result<()> {
+    let pd = PdHttp::connect(session).await?;
+    let Rules { mut rules, .. } = pd.get(RULES).await?;
+    // Hexadecimal keys sort as their bytes do.
+    rules.retain(|old| {
+        !new.iter().any(|it| it.start_key < old.end_key && old.start_key < it.end_key)
+    });
+    rules.extend(new);
     let rules = serde_json::to_value(rules).context("write the rules")?;
-    PdHttp::connect(session).await?.post("quorate/rules", &rules).await.map(drop)
+    if is_forced { pd.post_forced(RULES, &rules).await } else { pd.post(RULES, &rules).await }
+        .map(drop)
+}
+
+pub(super) async fn clear_rules(session: &Session) -> anyhow::Result<()> {
+    PdHttp::connect(session).await?.post_forced(RULES, &serde_json::json!([])).await.map(drop)
 }

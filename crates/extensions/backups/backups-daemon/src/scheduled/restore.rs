@@ -200,7 +200,8 @@ impl PendingRestore {
                 cluster.pd().post("/pd/api/v1/quorate/settings", change.to_string()).await?;
             }
         }
-        cluster.pd().post("/pd/api/v1/quorate/rules", rules.to_string()).await?;
+        // The new cluster's empty regions may be in more zones than a saved rule permits.
+        cluster.pd().post("/pd/api/v1/quorate/rules?force=true", rules.to_string()).await?;
         fs::remove_file(path)?;
         Ok(path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?)
     }

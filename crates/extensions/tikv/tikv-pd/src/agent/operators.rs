@@ -90,6 +90,15 @@ impl Core {
 
     /// Carries out a client's operator. Only a move or a merge continues if the future is dropped.
     pub(crate) async fn operate(self: &Arc<Self>, operator: Operator) -> Result<(), PdError> {
+        self.operate_as(operator, false).await
+    }
+
+    /// The same. With `is_forced`, a move or a merge may lower a region's redundancy.
+    pub(crate) async fn operate_as(
+        self: &Arc<Self>,
+        operator: Operator,
+        is_forced: bool,
+    ) -> Result<(), PdError> {
         if let Operator::Lead(_, store) = operator
             && self.state.lock().is_evicted(store)
         {
@@ -99,7 +108,7 @@ impl Core {
         }
         let reservation = self.reserve(operator.name(), &operator)?;
         if matches!(operator, Operator::Place(..) | Operator::Merge { .. }) {
-            return self.request_plan(operator).await;
+            return self.request_plan(operator, is_forced).await;
         }
         self.run_reserved(reservation, vec![operator]).await
     }

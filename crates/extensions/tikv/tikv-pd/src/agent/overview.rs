@@ -16,18 +16,18 @@ use quorate_tikv_placement::RegionEntry;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use super::{PdAgent, State, StoreView};
+use super::{Core, PdAgent, State, StoreView};
 
 /// The number of regions examined per acquisition of the lock.
 const CHUNK_REGIONS: usize = 512;
 
-/// Whether a region's stores are up.
+/// Whether a region has its replicas, and their stores are up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RegionHealth {
-    /// All of its voters are.
+    /// It has all its voters, intact and up.
     Healthy,
-    /// A majority of its voters is, but not all.
+    /// It has a quorum, but a voter is down, damaged or missing.
     Degraded,
     /// It has no quorum.
     Unavailable,
@@ -42,7 +42,7 @@ pub struct RegionOverview {
     pub leader: Option<StoreId>,
     /// Its estimated bytes and keys.
     pub size: Option<(u64, u64)>,
-    /// Whether its stores are up.
+    /// Whether it has its replicas, and their stores are up.
     pub health: RegionHealth,
 }
 
@@ -96,7 +96,8 @@ impl PdAgent {
     /// One region, which may be placement's own.
     pub fn region_overview(&self, region: RegionId) -> Option<RegionOverview> {
         let state = self.core.state.lock();
-        state.table.get(region).map(|entry| state.overview(entry))
+        let wanted = self.core.voters_wanted(&state);
+        state.table.get(region).map(|entry| state.overview(entry, wanted))
     }
 
     /// Visits the regions in key order, from the one that contains `start`.
@@ -110,7 +111,8 @@ impl PdAgent {
             let chunk: Vec<_> = {
                 let state = self.core.state.lock();
                 let entries = state.table.overlapping(&key, &[]).take(CHUNK_REGIONS);
-                entries.map(|entry| state.overview(entry)).collect()
+                let wanted = self.core.voters_wanted(&state);
+                entries.map(|entry| state.overview(entry, wanted)).collect()
             };
             key = chunk.last().map_or_default(|last| last.region.end.clone());
             if chunk.into_iter().try_for_each(&mut visit).is_break() || key.is_empty() {
@@ -157,20 +159,35 @@ impl PdAgent {
     }
 }
 
+impl Core {
+    /// A cluster that has only ever had one store is meant to have no replication.
+    fn voters_wanted(&self, state: &State) -> usize {
+        let has_had_others = state.catalog.stores.keys().any(|it| *it != self.config.store.id);
+        if has_had_others { self.replicas_in(state) } else { 1 }
+    }
+}
+
 impl State {
-    fn overview(&self, entry: &RegionEntry) -> RegionOverview {
+    fn overview(&self, entry: &RegionEntry, voters_wanted: usize) -> RegionOverview {
         let is_up = |store| self.peers.is_up(store);
+        let region = &entry.descriptor;
+        let voters = region.members.voters.iter().map(|voter| ReplicaId::from(*voter).store());
+        let intact = voters.filter(|store| !self.table.is_damaged(region.id, *store)).count();
         RegionOverview {
             region: Arc::clone(&entry.descriptor),
             leader: entry.leader().map(ReplicaId::store).filter(|store| is_up(*store)),
             size: entry.measured.size,
-            health: health(&entry.descriptor, is_up),
+            health: health(region, intact < voters_wanted, is_up),
         }
     }
 }
 
 /// During a joint change both sets of voters need a majority.
-fn health(region: &RegionDescriptor, is_up: impl Fn(StoreId) -> bool) -> RegionHealth {
+fn health(
+    region: &RegionDescriptor,
+    is_short: bool,
+    is_up: impl Fn(StoreId) -> bool,
+) -> RegionHealth {
     let count = |voters: &BTreeSet<NodeId>| {
         let down = voters.iter().filter(|voter| !is_up(ReplicaId::from(**voter).store()));
         (down.count(), voters.len())
@@ -178,7 +195,7 @@ fn health(region: &RegionDescriptor, is_up: impl Fn(StoreId) -> bool) -> RegionH
     let sets = [&region.members.voters, &region.members.voters_outgoing].map(count);
     if sets.iter().any(|(down, all)| *down > 0 && 2 * down >= *all) {
         RegionHealth::Unavailable
-    } else if sets.iter().any(|(down, _)| *down > 0) {
+    } else if is_short || sets.iter().any(|(down, _)| *down > 0) {
         RegionHealth::Degraded
     } else {
         RegionHealth::Healthy
@@ -193,7 +210,8 @@ mod tests {
     fn joint_region_needs_both_majorities() {
         let on = |stores: [u32; 3]| RegionDescriptor::bootstrap(&stores.map(StoreId).into(), &[]);
         let mut region = on([1, 2, 3]).remove(1);
-        let without = |region: &_, down: &[u32]| health(region, |store| !down.contains(&store.0));
+        let without =
+            |region: &_, down: &[u32]| health(region, false, |store| !down.contains(&store.0));
         assert_eq!(without(&region, &[4, 5]), RegionHealth::Healthy);
         assert_eq!(without(&region, &[1]), RegionHealth::Degraded);
         assert_eq!(without(&region, &[1, 3]), RegionHealth::Unavailable);

@@ -252,9 +252,13 @@ impl Core {
 
     /// Stores a client's move or merge as a plan, and waits for its end. The plan continues if the
     /// client disconnects.
-    pub(super) async fn request_plan(self: &Arc<Self>, operator: Operator) -> Result<(), PdError> {
-        let draft =
-            self.requested_draft(&self.state.lock(), &operator).map_err(PdError::Invalid)?;
+    pub(super) async fn request_plan(
+        self: &Arc<Self>,
+        operator: Operator,
+        is_forced: bool,
+    ) -> Result<(), PdError> {
+        let draft = self.requested_draft(&self.state.lock(), &operator, is_forced);
+        let draft = draft.map_err(PdError::Invalid)?;
         let mut plan = self.change_plan(PlanChange::Add(Box::new(draft))).await?;
         let id = plan.id;
         let unknown = |why: &dyn std::fmt::Display| {
@@ -279,7 +283,12 @@ impl Core {
     }
 
     /// The plan for a client's operator, or why it can't succeed.
-    fn requested_draft(&self, state: &State, operator: &Operator) -> Result<PlanDraft, String> {
+    fn requested_draft(
+        &self,
+        state: &State,
+        operator: &Operator,
+        is_forced: bool,
+    ) -> Result<PlanDraft, String> {
         let find =
             |id: &RegionId| state.table.get(*id).ok_or_else(|| format!("region {id} not found"));
         let (entry, goal) = match operator {
@@ -320,6 +329,16 @@ impl Core {
         }
         let first = operator.step(&state.table);
         self.with_copies(state, |it| it.check_order(&first)).map_err(|why| why.to_string())?;
+        if let Some(loss) = self.redundancy_loss(state, region, &goal).filter(|_| !is_forced) {
+            let (remedy, verb) = if is_merge {
+                ("move the target to better stores first", "merge")
+            } else {
+                ("name all the stores that are to have a replica", "move")
+            };
+            return Err(format!(
+                "{loss}, so nothing is changed: {remedy}, or use `quorate ctl region {verb} --force`"
+            ));
+        }
         let reason = "a client has asked for it".to_owned();
         let steps = vec![operator.clone()];
         let draft = PlanDraft::new(&state.table, entry, PlanCause::Request, reason, steps);

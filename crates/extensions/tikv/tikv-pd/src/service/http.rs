@@ -49,6 +49,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
     let (route, argument) = routes::find(head)?;
     let body = &if is_change { read_body(core, head, body).await? } else { Bytes::new() };
     let store = || parse(argument).map(StoreId);
+    let is_forced = || chosen(head, "force", &["true", "false"]).map(|it| it == ["true"]);
     let reply = match route {
         R::Ping => json!({}),
         R::Ready => {
@@ -101,7 +102,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         R::Operators => schedulers::operators(core, head).await?,
         R::Operator => schedulers::operator(core, RegionId(parse(argument)?)).await?,
         R::AddOperator => {
-            operators::carry_out(core, from_json(body)?).await?;
+            operators::carry_out(core, from_json(body)?, is_forced()?).await?;
             json!("The operator is done.")
         }
         R::CancelOperators => schedulers::cancel_operators(core, argument).await?,
@@ -159,8 +160,8 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
             };
             recovery::recover(core, &request).await?
         }
-        R::Rules => locality::rules(core, None).await?,
-        R::SetRules => locality::rules(core, Some(from_json(body)?)).await?,
+        R::Rules => locality::rules(core, None, false).await?,
+        R::SetRules => locality::rules(core, Some(from_json(body)?), is_forced()?).await?,
         R::Settings => admin::settings(core, None).await?,
         R::SetSetting => admin::settings(core, Some(from_json(body)?)).await?,
         R::ReleaseSafePoint => {

@@ -30,11 +30,20 @@ pub(super) fn origins(core: &Core) -> Value {
     json!({ "origins": rows.collect::<Value>(), "uncounted": all.uncounted })
 }
 
-pub(super) async fn rules(core: &Arc<Core>, new: Option<Vec<RuleShape>>) -> Result<Value, PdError> {
+pub(super) async fn rules(
+    core: &Arc<Core>,
+    new: Option<Vec<RuleShape>>,
+    is_forced: bool,
+) -> Result<Value, PdError> {
     let rule = |RuleShape { start_key, end_key, permitted, zones, leader }| {
         Ok(ZoneRule { start: bound(&start_key)?, end: bound(&end_key)?, permitted, zones, leader })
     };
-    let new = new.map(|new| new.into_iter().map(rule).collect::<Result<_, PdError>>());
+    let new = new.map(|new| new.into_iter().map(rule).collect::<Result<Vec<_>, PdError>>());
+    let new = new.transpose()?;
+    // Placement refuses invalid rules itself, with the better reason.
+    if let Some(new) = new.as_ref().filter(|new| !is_forced && ZoneRule::are_valid(new)) {
+        core.check_rules(new).await?;
+    }
     let shape = |ZoneRule { start, end, permitted, zones, leader }| {
         json!({
             "start_key": hex::encode(&start),
@@ -44,7 +53,7 @@ pub(super) async fn rules(core: &Arc<Core>, new: Option<Vec<RuleShape>>) -> Resu
             "leader": leader,
         })
     };
-    let rules: Value = core.rules(new.transpose()?).await?.into_iter().map(shape).collect();
+    let rules: Value = core.rules(new).await?.into_iter().map(shape).collect();
     Ok(json!({ "replicas": core.replicas(), "rules": rules }))
 }
 

@@ -32,7 +32,7 @@ pub(super) enum OperatorRequest {
     },
     TransferRegion {
         region_id: RegionId,
-        to_store_ids: BTreeSet<StoreId>,
+        to_store_ids: Vec<StoreId>,
     },
     TransferPeer {
         region_id: RegionId,
@@ -49,7 +49,11 @@ pub(super) enum OperatorRequest {
     },
 }
 
-pub(super) async fn carry_out(core: &Arc<Core>, request: OperatorRequest) -> Result<(), PdError> {
+pub(super) async fn carry_out(
+    core: &Arc<Core>,
+    request: OperatorRequest,
+    is_forced: bool,
+) -> Result<(), PdError> {
     let operator = match request {
         OperatorRequest::SplitRegion { region_id, keys, .. } => {
             let keys = keys.iter().map(|key| from_hex(key)).collect::<Result<Vec<_>, _>>()?;
@@ -67,7 +71,11 @@ pub(super) async fn carry_out(core: &Arc<Core>, request: OperatorRequest) -> Res
         }
         OperatorRequest::TransferRegion { region_id, to_store_ids } => {
             core.descriptor(region_id).await?;
-            place(core, region_id, to_store_ids)?
+            let mut stores = BTreeSet::new();
+            if let Some(store) = to_store_ids.into_iter().find(|store| !stores.insert(*store)) {
+                return Err(PdError::Invalid(format!("store {store} is named twice")));
+            }
+            place(core, region_id, stores)?
         }
         OperatorRequest::TransferPeer { region_id, from_store_id, to_store_id } => {
             change_peers(core, region_id, Some(from_store_id), Some(to_store_id)).await?
@@ -79,7 +87,7 @@ pub(super) async fn carry_out(core: &Arc<Core>, request: OperatorRequest) -> Res
             change_peers(core, region_id, Some(store_id), None).await?
         }
     };
-    core.operate(operator).await
+    core.operate_as(operator, is_forced).await
 }
 
 async fn merge(core: &Core, source: RegionId, target: RegionId) -> Result<Operator, PdError> {

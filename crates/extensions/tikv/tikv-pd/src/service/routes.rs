@@ -77,7 +77,7 @@ routes! {
         [Maintenance Always];
     Operators: "GET" "v1/operators", "kind" [StoreMonitor Never];
     Operator: "GET" "v1/operators/*" [StoreLookup Never];
-    AddOperator: "POST" "v1/operators" [Root Always];
+    AddOperator: "POST" "v1/operators", "force" [Root Always];
     CancelOperators: "DELETE" "v1/operators" | "v1/operators/*" [Maintenance Always];
     Regions: "GET" "v1/regions" [StoreMonitor Never];
     ScanRegions: "GET" "v1/regions/key", "key" "end_key" "limit" "format" [StoreLookup Never];
@@ -106,7 +106,7 @@ routes! {
     Recover: "POST" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point"
         [Root Always];
     Rules: "GET" "v1/quorate/rules" [StoreLookup Never];
-    SetRules: "POST" "v1/quorate/rules" [Root Always];
+    SetRules: "POST" "v1/quorate/rules", "force" [Root Always];
     Settings: "GET" "v1/quorate/settings" [StoreLookup Never];
     SetSetting: "POST" "v1/quorate/settings" [Root Always];
     ReleaseSafePoint: "POST" "v1/quorate/safe-points/release" [Root Always];

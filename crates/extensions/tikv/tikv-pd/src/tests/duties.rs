@@ -149,6 +149,7 @@ fn damage_is_reported_and_the_last_whole_copy_stays() {
     }
     cluster.until("the news", |it| examine(it, 1).1.contains("on store 2, region 2 on store 3"));
     assert_eq!(examine(&cluster, 1).0, ["replica-damaged"]);
+    assert_eq!(cluster.running[&1].agent.region_census().degraded, 1);
     let away = Operator::Place(LEFT, [2, 3].map(StoreId).into());
     let refusal = cluster.run(cluster.core(1).operate(away)).unwrap_err().to_string();
     assert!(refusal.contains("no other intact replica"), "{refusal}");
@@ -158,7 +159,7 @@ fn damage_is_reported_and_the_last_whole_copy_stays() {
     cluster.running[&1].agent.observe(vec![StoreEvent::Diverged { region: LEFT, index, stores }]);
     assert_eq!(examine(&cluster, 1).0, ["replicas-differ"]);
     cluster
-        .run(cluster.core(1).operate(Operator::Place(LEFT, [1, 3].map(StoreId).into())))
+        .run(cluster.core(1).operate_as(Operator::Place(LEFT, [1, 3].map(StoreId).into()), true))
         .unwrap();
     cluster.until("the replica's end", |it| examine(it, 1).0 == ["region-short-of-replicas"]);
 }

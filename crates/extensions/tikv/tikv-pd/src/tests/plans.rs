@@ -280,6 +280,51 @@ fn request_that_would_lose_a_quorum_is_refused() {
 }
 
 #[test]
+fn request_that_lowers_redundancy_needs_force() {
+    let mut cluster = Cluster::with(3, 7, |config| {
+        let zone = ["a", "b", "c", "a"][config.store.id.0 as usize - 1];
+        config.store.labels = vec![("zone".into(), zone.into())];
+        config.schedules = false;
+    });
+    let cluster = &mut cluster;
+    cluster.start(4);
+    cluster.pass(3);
+    let before = layout(cluster, 1);
+    let to =
+        |ids: &[u32]| json!({ "name": "transfer-region", "region_id": 3, "to_store_ids": ids });
+    let remove = json!({ "name": "remove-peer", "region_id": 3, "store_id": 1 });
+    let transfer =
+        json!({ "name": "transfer-peer", "region_id": 3, "from_store_id": 3, "to_store_id": 4 });
+    refused(cluster, "operators", &to(&[1]), "from 3 to 1 replicas");
+    refused(cluster, "operators", &remove, "from 3 to 2 replicas");
+    refused(cluster, "operators", &transfer, "from 3 to 2 zones");
+    refused(cluster, "operators?force=true", &to(&[1, 2, 2]), "store 2 is named twice");
+    assert_eq!(layout(cluster, 1), before);
+
+    let degraded = |cluster: &Cluster| cluster.running[&1].agent.region_census().degraded;
+    assert_eq!(degraded(cluster), 0);
+    assert_eq!(http(cluster, "POST", "v1/operators?force=true", &to(&[1, 2])).0, 200);
+    assert_eq!(degraded(cluster), 1);
+    let merge = json!({ "name": "merge-region", "source_region_id": 2, "target_region_id": 3 });
+    refused(cluster, "operators", &merge, "region 2 would go from 3 to 2 replicas");
+    assert_eq!(http(cluster, "POST", "v1/operators?force=true", &merge).0, 200);
+}
+
+#[test]
+fn rule_is_dropped_only_by_force() {
+    let cluster = &mut four_stores(3, false);
+    let [start_key, end_key] =
+        ["a", "b"].map(|key| quorate_tikv_proto::hex::encode(&boundary(key)));
+    let rules = json!([{
+        "start_key": start_key, "end_key": end_key, "permitted": [], "zones": ["x"], "leader": "x",
+    }]);
+    post(cluster, "rules", &rules);
+    refused(cluster, "quorate/rules", &json!([]), "would be dropped");
+    assert_eq!(get(cluster, "v1/quorate/rules")["rules"], rules);
+    assert_eq!(post(cluster, "rules?force=true", &json!([]))["rules"], json!([]));
+}
+
+#[test]
 fn scatter_keeps_zones_apart_and_spares_a_full_store() {
     // Stores 1 to 3 are in three zones, as are 4 to 6. Store 4 is full.
     let mut cluster = Cluster::with(3, 7, |config| {

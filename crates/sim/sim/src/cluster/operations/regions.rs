@@ -97,7 +97,7 @@ impl Deployment {
         });
         self.eventually(Judge::Liveness, "move placement", |this| {
             this.post("v1/config", &json!({ "halt-scheduling": "true" }))?;
-            this.post("v1/operators", &transfer)
+            this.post("v1/operators?force=true", &transfer)
         })?;
         let lagging = holders.get(lost).copied();
         if let Some(lagging) = lagging {

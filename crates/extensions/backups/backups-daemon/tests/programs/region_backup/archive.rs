@@ -83,7 +83,7 @@ fn bank_under_faults(home: &Path) -> Vec<RestorePoint> {
         source.ctl_at_last(&format!("region merge {} {}", from["id"], into["id"]));
         // Store 3 gets the region as a snapshot, of which its journal lists no key.
         let id = source.region_at("a060").unwrap()["id"].clone();
-        source.ctl_at_last(&format!("region move {id} 1 2"));
+        source.ctl_at_last(&format!("region move {id} 1 2 --force"));
         source.ctl_at_last(&format!("region move {id} 1 2 3"));
         source.ctl_at_last(&format!("region transfer-leader {id} 3"));
         let reshaped = archived_point(home, &source, bank, "reshaped");

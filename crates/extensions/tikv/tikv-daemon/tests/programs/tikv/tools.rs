@@ -65,7 +65,7 @@ fn cluster_from_tikvs_files_is_restarted_and_scaled_in_as_its_tools_do() {
 
     let id = members.store_of(2);
     members.ctl("raw put key value");
-    members.ctl("region move 2 m1 m2");
+    members.ctl("region move 2 m1 m2 --force");
     members.ctl("region transfer-leader 2 m2");
     assert_eq!(members.ctl("store evict m2"), format!("{id}, evicted true, leaders 0\n"));
     assert!(programs.remove(2).end(Signal::TERM).success());
