@@ -112,7 +112,7 @@ quorate_engine::replicated_tables! {
         AUTH_ENABLED_ROW = b"authEnabled" =>
             backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
         AUTH_REVISION_ROW = b"authRevision" =>
-            backup: Raised, archive: Raised, standby: Raised, recovery: Copied;
+            backup: Raised, archive: Raised, standby: Raised, recovery: Raised;
         /// Quotas, rates, deleted users, and whether TiKV's API enforces roles. etcd ignores them.
         TENANT_ROWS = b"quorate/" =>
             backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
