@@ -81,6 +81,10 @@ fn only_an_existing_member_has_peer_files_beside_a_plain_peer_url() {
     for flags in [PEER_FILES, &mixed, "--peer-auto-tls", "--peer-crl-file crl"] {
         assert!(problem(&line(flags)).contains("anybody"), "{flags}");
     }
+    let of_bft = home.path().join(quorate_cli_common::datadir::BFT_DIR);
+    std::fs::create_dir(&of_bft).unwrap();
+    settings(&line(PEER_FILES));
+    std::fs::remove_dir(of_bft).unwrap();
     std::fs::write(home.path().join("identity"), "").unwrap();
     let moving = settings(&line(PEER_FILES));
     assert!(moving.warnings[0].contains("anybody"));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate_cli_common::{
-    datadir::holds_member,
+    datadir::{BFT_DIR, holds_member},
     flags::{initial_cluster, storage::CompactionMode, values},
     logging::LogConfig,
 };
@@ -215,7 +215,8 @@ impl Draft {
         let requires_client_certs =
             tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
         let was_used = holds_member(&data_dir);
-        if !was_used && !self.first_start_errors.is_empty() {
+        let is_first_start = !was_used && !data_dir.join(BFT_DIR).exists();
+        if is_first_start && !self.first_start_errors.is_empty() {
             return Err(self.first_start_errors.join("\n"));
         }
         self.warnings.append(&mut self.first_start_errors);

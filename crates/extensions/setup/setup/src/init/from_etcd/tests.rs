@@ -146,7 +146,8 @@ fn drop_in_replaces_the_command_with_one_that_reads_a_file() {
     let drop_in =
         "[Service]\nExecStart=\nExecStart=/opt/etcd \\\n# why\n  --config-file /etc/e.yml\n";
     let file = "name: new\nproxy: 'off'\nproxy-read-timeout: 0\nwatch-progress-notify-interval: 5000000000\n\
-                client-transport-security:\n  allowed-cn: ['Example, Inc.']\n";
+                listen-client-urls: https://127.0.0.1:2379\nclient-transport-security:\n  \
+                {cert-file: /c, key-file: /k, trusted-ca-file: /ca, allowed-cn: ['Example, Inc.']}";
     let mut files = vec![("etcd3.service", unit), ("etcd3.service.d/a.conf", drop_in)];
     assert!(plan(&files, None).unwrap_err().contains("/etc/e.yml is needed"));
     files.push(("etc/e.yml", file));
