@@ -102,6 +102,9 @@ dyn_backend! {
     async fn change_members_relying_on(
         caller: Option<&'a Caller>, change: MembersChange, relies_on: Vec<u64>
     ) -> Result<u64, ServerError>;
+    async fn plan_replacement(
+        old: u64, peer_urls: Vec<String>, is_forced: bool
+    ) -> Result<MembersChange, ServerError>;
     async fn leases_renew(ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError>;
     async fn lease_time_to_live(id: i64) -> Result<Option<LeaseTimeToLive>, ServerError>;
     async fn defragment_idle() -> ();

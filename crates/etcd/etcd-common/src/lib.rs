@@ -8,6 +8,7 @@
 //! | [`methods`], [`pages`] | every gRPC method and HTTP route, with its rules |
 //! | [`json`] | protobuf's JSON mapping |
 //! | [`invariants`] | the check of the members' reports against Raft's invariants |
+//! | [`replacement`] | the request to replace a member, and the check of its peer URLs |
 
 pub mod cause_tag;
 pub mod errors;
@@ -15,6 +16,7 @@ pub mod invariants;
 pub mod json;
 pub mod methods;
 pub mod pages;
+pub mod replacement;
 
 /// The bytes by which a gRPC message may exceed the request limit, for its overhead. Source: etcd
 /// `server/embed/config.go`.

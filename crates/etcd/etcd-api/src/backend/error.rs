@@ -97,7 +97,8 @@ pub enum ServerError {
     LevelRefused(u32, String),
     /// The member was not removed, since regions may need its store, which has this id.
     #[error(
-        "store {0} of that member can't be retired: {1}. Drain it first, with `quorate ctl store \
+        "store {0} of that member can't be retired: {1}. Start the stores that are down. If this \
+         one runs, add stores until there are `tikv-replicas` others, and run `quorate ctl store \
          drain {0}`. If it is lost for good, repeat this with `quorate ctl member remove --force` \
          or `replace --force`, and bring its regions back with `quorate ctl store recover`"
     )]

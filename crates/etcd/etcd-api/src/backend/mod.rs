@@ -237,7 +237,23 @@ pub trait Backend: Clone + Send + Sync + 'static {
         self.change_members_for(caller, change)
     }
 
-    /// The same on the server's own authority, which is `root`'s. Never for a client's request.
+    /// The addition that is to follow the removal of `old`, with its role. It changes nothing.
+    ///
+    /// # Errors
+    /// Either change would be refused, or `old` still runs and this is not forced.
+    fn plan_replacement(
+        &self,
+        old: u64,
+        peer_urls: Vec<String>,
+        is_forced: bool,
+    ) -> impl Future<Output = Result<MembersChange, ServerError>> + Send {
+        let _ = (old, peer_urls, is_forced);
+        std::future::ready(Err(ServerError::Unimplemented(
+            "this server replaces no member in one step: use `member add` and `member remove`",
+        )))
+    }
+
+    /// Changes the members on the server's own authority, which is `root`'s. Never for a client's request.
     ///
     /// # Errors
     /// Those of [`Backend::change_members_for`].

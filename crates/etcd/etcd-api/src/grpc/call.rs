@@ -5,6 +5,7 @@ use std::{future::poll_fn, pin::pin, sync::Arc};
 use http::{Request, Response};
 use prost::Message;
 use quorate_etcd_common::methods::Method;
+use quorate_etcd_common::replacement::SUCCESSOR_METADATA;
 use quorate_etcd_kv::{auth::AuthChange, is_get};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_probe::injected;
@@ -262,7 +263,16 @@ impl EtcdCall<'_, '_> {
             Method::MemberRemove => {
                 let force = self.call.metadata.get(cluster::FORCE_METADATA);
                 let is_forced = force.is_some_and(|value| value == "true");
-                done(&cluster::member_remove_as(front, self.message().await?, is_forced).await?)
+                let successor = self.call.metadata.get(SUCCESSOR_METADATA).map(|urls| {
+                    String::from_utf8_lossy(urls.as_bytes()).split(',').map(Into::into).collect()
+                });
+                let request = self.message().await?;
+                done(&match successor {
+                    None => cluster::member_remove_as(front, request, is_forced).await?,
+                    Some(urls) => {
+                        Box::pin(cluster::member_replace(front, request, urls, is_forced)).await?
+                    }
+                })
             }
             Method::MemberUpdate => {
                 done(&cluster::member_update(front, self.message().await?).await?)

@@ -1,6 +1,7 @@
 //! Cluster requests: listing and changing the members. Their headers have no revision, as in etcd.
 
 use quorate_duties::{SubsystemRegistry, UnsafeStep};
+use quorate_etcd_common::replacement::check_successor_urls;
 use quorate_etcd_kv::{Reader, StoreTable};
 use quorate_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -16,7 +17,7 @@ use crate::{
 };
 
 /// The metadata key that, with the value `true`, forces a member's removal although regions need
-/// its store.
+/// its store, and its replacement although it runs.
 pub const FORCE_METADATA: &str = "quorate-force";
 
 /// The subsystem that answers for the regions. A member has it only while it has a store.
@@ -79,22 +80,53 @@ pub(crate) async fn member_remove_as(
     let force = if is_forced { " --force" } else { "" };
     let change = MembersChange::Remove(request.id);
     front.audit(format_args!("member {}{force}", words(&change)));
-    let mut relies_on = Vec::new();
-    if !is_forced {
-        let table = |front: &Front, (): &()| front.backend.reader().store_table();
-        if front.look_up(&(), table).await??.is_some() {
-            // The table must show an earlier removal that another member has answered.
-            front.read_barrier().await?;
-        }
-        let others = |front: &Front, id: &u64| {
-            other_store_members(&front.backend.reader(), &front.backend.members(), *id)
-        };
-        relies_on = front.look_up(&request.id, others).await??;
-        let table = front.look_up(&(), table).await??;
-        check_member_loss(&front.metrics.subsystems, table.as_ref(), request.id)?;
-    }
+    let relies_on = if is_forced { Vec::new() } else { check_removal(front, request.id).await? };
     let (_, members) = make(front, change, relies_on).await?;
     Ok(MemberRemoveResponse { header: Some(header(front)), members })
+}
+
+/// Removes a member, and adds one with its role at `peer_urls`. Both steps are checked before the
+/// first. With `is_forced`, the member may be running, and regions may need its store.
+pub(crate) async fn member_replace(
+    front: &Front,
+    MemberRemoveRequest { id: old }: MemberRemoveRequest,
+    peer_urls: Vec<String>,
+    is_forced: bool,
+) -> Result<MemberRemoveResponse, ServerError> {
+    front.ready().await?;
+    front.read_barrier().await?;
+    let table = front.look_up(&(), |front, ()| front.backend.reader().store_table()).await??;
+    let stores = table.into_iter().flat_map(|table| table.joined).map(|store| store.peer_url);
+    check_successor_urls(&peer_urls, old, &members(front).await?, &stores.collect::<Vec<_>>())
+        .map_err(ServerError::Refused)?;
+    let force = if is_forced { " --force" } else { "" };
+    front.audit(format_args!("member replace {old:x} --peer-urls {}{force}", peer_urls.join(",")));
+    let relies_on = if is_forced { Vec::new() } else { check_removal(front, old).await? };
+    let addition = front.backend.plan_replacement(old, peer_urls, is_forced).await?;
+    make(front, MembersChange::Remove(old), relies_on).await?;
+    let (_, members) = make(front, addition, Vec::new()).await.map_err(|error| {
+        ServerError::Refused(format!(
+            "member {old:x} is removed, but adding its successor failed: {error}. Unless `quorate \
+             ctl member list` shows the successor, run `quorate ctl member add`"
+        ))
+    })?;
+    Ok(MemberRemoveResponse { header: Some(header(front)), members })
+}
+
+/// Refuses the removal of a member that is needed. Returns the members that it relies on.
+async fn check_removal(front: &Front, id: u64) -> Result<Vec<u64>, ServerError> {
+    let table = |front: &Front, (): &()| front.backend.reader().store_table();
+    if front.look_up(&(), table).await??.is_some() {
+        // The table must show an earlier removal that another member has answered.
+        front.read_barrier().await?;
+    }
+    let others = |front: &Front, id: &u64| {
+        other_store_members(&front.backend.reader(), &front.backend.members(), *id)
+    };
+    let relies_on = front.look_up(&id, others).await??;
+    let table = front.look_up(&(), table).await??;
+    check_member_loss(&front.metrics.subsystems, table.as_ref(), id)?;
+    Ok(relies_on)
 }
 
 /// The members on whose stores [`check_member_loss`] counts; none if `leaving` has no store. Call

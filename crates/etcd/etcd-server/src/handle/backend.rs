@@ -39,7 +39,7 @@ use quorate_raft::NodeId;
 use super::forwarding::ASK_AGAIN_AFTER;
 use super::{Handle, layers::grows};
 use crate::maintenance::{defragment, erasure, space_alarm};
-use crate::members::{health_check, promotion, strict_reconfig};
+use crate::members::{changes, health_check, promotion, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
 use crate::shared::{MachineInput, Shared, key_count, reply, server_error};
@@ -357,6 +357,35 @@ impl Backend for Handle {
             | Answer::Renewed(_)
             | Answer::TimeToLive(_) => Err(ServerError::LeaderChanged),
         }
+    }
+
+    async fn plan_replacement(
+        &self,
+        old: u64,
+        peer_urls: Vec<String>,
+        is_forced: bool,
+    ) -> Result<MembersChange, ServerError> {
+        let node = NodeId(old);
+        if node == self.0.host.identity.me {
+            return Err(ServerError::Refused(format!(
+                "member {old:x} is running, and would stop before it could add its successor: ask \
+                 another member"
+            )));
+        }
+        // A connection outlasts a machine that has lost its power, so the member must answer.
+        if !is_forced
+            && self.0.connections.opened_at().contains_key(&node)
+            && inspection::ask(&self.0, node, self.0.config.election_timeout).await.is_some()
+        {
+            return Err(ServerError::Refused(format!(
+                "member {old:x} is running, and its replacement would leave the cluster with one \
+                 replica less: add the new member first, and then remove this one. If its data is \
+                 bad, stop it first, or use `quorate ctl member replace --force`"
+            )));
+        }
+        let addition = changes::plan_successor(&self.0, node, peer_urls)?;
+        self.admit_member_change(&addition)?;
+        Ok(addition)
     }
 
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {

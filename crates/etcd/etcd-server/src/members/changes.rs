@@ -25,7 +25,7 @@ use quorate_host::{Error, Inspection, Waiter};
 use quorate_node::{ChangeError, MembershipChange, Scope};
 use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 
-use super::{are_free, health_check};
+use super::{are_free, health_check, strict_reconfig};
 use crate::members;
 use crate::messages::{ChangeOutcome, ForwardedChange, Requester};
 use crate::shared::{Failure, Healthy, Requirement, Shared};
@@ -86,6 +86,26 @@ pub(crate) fn make(
         }));
     };
     shared.replica.inspect(Waiter::Call(Box::new(seen)));
+}
+
+/// The addition of a member in the role of `old`, if the leader would make it after removing `old`.
+pub(crate) fn plan_successor(
+    shared: &Shared,
+    old: NodeId,
+    peer_urls: Vec<String>,
+) -> Result<MembersChange, MembersError> {
+    let list = members::list(shared);
+    let before = shared.replica.members();
+    let learners = Learners::count(shared, &before);
+    let is_learner = before.learners.contains(&old) && !learners.waiting.contains(&old);
+    let addition = MembersChange::Add { peer_urls, is_learner, is_witness: old.is_witness() };
+    let removal = plan(&list, &before, &learners, old.0, MembersChange::Remove(old.0))?;
+    let after = removal.target.unwrap_or(before);
+    // The old id stands in for the new one: it is free by then, and says whether it is a witness.
+    let planned = plan(&list, &after, &Learners::count(shared, &after), old.0, addition.clone())?;
+    check_screened(shared, planned)?;
+    strict_reconfig::check_among(shared, &after.voters, &addition)?;
+    Ok(addition)
 }
 
 /// Refuses what the other members of an accountable cluster would not take or serve.

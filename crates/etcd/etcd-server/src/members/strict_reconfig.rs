@@ -2,7 +2,7 @@
 //!
 //! Source: etcd `server/etcdserver/server.go`, `mayAddMember` and `mayRemoveMember`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use quorate_etcd_api::backend::{MembersChange, MembersError};
 use quorate_raft::{Mono, NodeId};
@@ -16,7 +16,15 @@ const STEADY_AFTER: Duration = Duration::from_millis(4_500);
 /// Refuses a change after which the steadily connected voters would be no majority, counting a new
 /// member as a voter.
 pub(crate) fn check(shared: &Shared, change: &MembersChange) -> Result<(), MembersError> {
-    let voters = shared.replica.members().voters;
+    check_among(shared, &shared.replica.members().voters, change)
+}
+
+/// The same for a cluster of these `voters`.
+pub(super) fn check_among(
+    shared: &Shared,
+    voters: &BTreeSet<NodeId>,
+    change: &MembersChange,
+) -> Result<(), MembersError> {
     let me = shared.host.identity.me;
     if !shared.config.changes_need_connections || voters.len() == 1 {
         return Ok(());

@@ -13,8 +13,9 @@ const failure = (message, isIndefinite) => Object.assign(new Error(message), { i
 
 const headers = () => ({ "x-quorate-console": "1", ...(token() && { authorization: token() }) });
 
-async function post(path, body, { patienceMs = REQUEST_MS_MAX, bytesMax = Infinity } = {}) {
-    const options = { method: "POST", headers: headers(), body: JSON.stringify(body), signal: AbortSignal.timeout(patienceMs) };
+async function post(path, body, { patienceMs = REQUEST_MS_MAX, bytesMax = Infinity, more = {} } = {}) {
+    const signal = AbortSignal.timeout(patienceMs);
+    const options = { method: "POST", headers: { ...headers(), ...more }, body: JSON.stringify(body), signal };
     let response, text;
     try {
         response = await fetch(path, options);
@@ -40,6 +41,13 @@ async function read(reader, bytesMax) {
 
 /** A call of etcd's API, through the JSON gateway. */
 export const etcd = (route, request = {}, bytesMax = Infinity) => post(`../v3/${route}`, request, { bytesMax });
+
+/**
+ * Has the server remove a member and add its successor, once it has checked both steps.
+ * @type {(member: {ID: string}, peerUrls: string[]) => Promise<{members: object[]}>}
+ */
+export const replaceMember = (member, peerUrls) =>
+    post("../v3/cluster/member/remove", member, { more: { "grpc-metadata-quorate-successor": peerUrls.join() } });
 
 /** The results of a call of etcd's API that answers with a stream. The gateway sends a line for each. */
 export async function* stream(route, signal) {

@@ -36,7 +36,7 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const KEEP_ALIVE_BYTES: usize = 16 << 10;
 
 /// The headers that are passed on, besides the token and `hasleader`.
-const HEADERS: [&str; 2] = ["client-api-version", "quorate-force"];
+const HEADERS: [&str; 3] = ["client-api-version", "quorate-force", "quorate-successor"];
 
 /// The settings of a [`Proxy`].
 #[derive(Clone, Debug)]

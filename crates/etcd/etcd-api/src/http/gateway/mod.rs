@@ -40,11 +40,12 @@ use super::{JSON, answer};
 use crate::{backend::ServerError, front::Front, grpc::call};
 
 /// The headers that are passed on, and their names as metadata.
-const METADATA: [(&str, &str); 6] = [
+const METADATA: [(&str, &str); 7] = [
     ("authorization", "authorization"),
     ("grpc-metadata-authorization", "authorization"),
     ("grpc-metadata-token", "token"),
     ("grpc-metadata-hasleader", "hasleader"),
+    ("grpc-metadata-quorate-successor", quorate_etcd_common::replacement::SUCCESSOR_METADATA),
     ("traceparent", "traceparent"),
     (deadline::TIMEOUT, deadline::TIMEOUT),
 ];

@@ -1,6 +1,6 @@
 // Changing the members and the leader. The server decides whether a change is safe.
 
-import { call, etcd } from "../api.js";
+import { call, etcd, replaceMember } from "../api.js";
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import { leader, may, members, refreshState, state } from "../state.js";
@@ -23,7 +23,8 @@ import {
 } from "../widgets.js";
 
 /** @typedef {{id: string, name: string, peer_urls: string[], client_urls: string[], is_learner: boolean, is_witness: boolean, has_started: boolean, report: object | null}} Member */
-/** @typedef {{name: string, urls: string, role: string}} NewMember */
+/** @typedef {{name: string, urls: string, role?: string}} NewMember */
+/** @typedef {{ID: string, name?: string, peerURLs: string[]}} ListedMember */
 
 const ROLES = [
     ["voter", "Voter: gets its vote once it has caught up"],
@@ -39,7 +40,8 @@ export default (_, signal) => {
     const { is_root } = state.visitor;
     const add = action("Add a member", { title: "Add a member", verb: "Add", submit: addMember }, () => [
         h("p", "This announces the member to the cluster. You then start it, with the settings that are shown next."),
-        newMemberFields({ name: "", urls: "", role: "voter" }),
+        addressFields("", ""),
+        field("Role", select(ROLES, "voter", { name: "role" })),
     ]);
     return [heading("Members", "Make one change at a time.", is_root && add), live(signal, list)];
 };
@@ -86,89 +88,101 @@ function buttons(member) {
     ];
 }
 
-/** @type {(member: Member, values: {confirmed: string}) => Promise<void>} */
-async function removeMember(member, values) {
-    requireConfirmed(member.name, values);
-    await etcd("cluster/member/remove", idOf(member));
-}
-
 /** @type {(member: Member) => Node} */
 function removeButton(member) {
-    const submit = (values) => removeMember(member, values).then(refreshState);
+    /** @type {(values: {confirmed: string}) => Promise<void>} */
+    const submit = async (values) => {
+        requireConfirmed(member.name, values);
+        await etcd("cluster/member/remove", idOf(member));
+        await refreshState();
+    };
     const voters = members().filter((other) => !other.is_learner && other.id !== member.id).length;
     return action("Remove", { title: `Remove ${member.name}`, tone: "danger", submit }, () => [
         h("p", `It stops, and can never rejoin with its data. ${tolerance(voters)}`),
         member.id === state.cluster.serving && h("p.notice.warn", "It serves this page, which ends with it."),
-        storeWarning(member),
+        hasStore(member) &&
+            h("p.notice.warn", "Its store goes with it. To keep all replicas, drain the store first, which needs a spare store."),
         confirmation(member.name),
     ]);
 }
 
-/** @type {(member: Member) => Node | false} */
-const storeWarning = ({ name }) =>
-    Boolean(state.cluster.sharding?.stores?.some((store) => store.name === name)) &&
-    h("p.notice.warn", "Its store goes with it. If the store still runs, drain it first.");
+/** @type {(member: Member) => boolean} */
+const hasStore = ({ name }) => Boolean(state.cluster.sharding?.stores?.some((store) => store.name === name));
+
+/**
+ * The settings that give a member's successor a store in the same place.
+ * @type {(member: Member) => Promise<Record<string, string>>}
+ */
+async function storeSettings(member) {
+    if (!hasStore(member)) return {};
+    const store = (await call("stores")).stores.find(({ name, state }) => name === member.name && state !== "retired");
+    const labels = Object.entries(store?.labels ?? {}).map(([key, value]) => `${key}=${value}`);
+    return { ETCD_TIKV: "true", ...(labels.length > 0 && { ETCD_TIKV_LABELS: labels.join() }) };
+}
 
 /** @type {(member: Member) => Node} */
 function replaceButton(member) {
-    let isRemoved = false;
     /** @type {(values: NewMember & {confirmed: string}) => Promise<void>} */
     const submit = async (values) => {
-        checkNewMember(values, member);
-        if (!isRemoved) await removeMember(member, values);
-        isRemoved = true;
-        await addMember(values).catch((error) => {
-            throw new Error(`${member.name} is removed, and none is added in its place yet: ${error.message}`);
-        });
+        requireConfirmed(member.name, values);
+        await checkName(values.name, member);
+        const store = await storeSettings(member);
+        const urls = urlList(values.urls);
+        const { members: all } = await replaceMember(idOf(member), urls);
+        const successor = all.find(({ peerURLs }) => peerURLs.includes(urls[0]));
+        showSettings(values.name, successor, all, store);
     };
-    // A voter is listed as a learner until it has caught up, so the role of a learner must be chosen.
-    const role = member.is_witness ? "witness" : member.is_learner ? "" : "voter";
     return action("Replace", { title: `Replace ${member.name}`, tone: "danger", submit }, () => [
-        h("p", "For a member whose data is lost. It is removed at once, even if it is healthy, and a new one is added."),
-        storeWarning(member),
-        newMemberFields({ name: member.has_started ? member.name : "", urls: member.peer_urls.join(), role }),
+        h("p", "For a stopped member whose data is lost. It is removed for good, and a new one is added in its role."),
+        hasStore(member) && h("p.notice.warn", "Its store goes with it. The new member's store gets the replicas from the others."),
+        addressFields(member.has_started ? member.name : "", member.peer_urls.join()),
         confirmation(member.name),
     ]);
 }
 
-/** @type {(given: NewMember) => Node[]} */
-const newMemberFields = ({ name, urls, role }) => [
+/** @type {(name: string, urls: string) => Node[]} */
+const addressFields = (name, urls) => [
     field("Name", textInput("name", name, { required: true })),
     field("Peer URLs", textInput("urls", urls, { required: true, placeholder: "http://host:2380" })),
-    field("Role", select(role ? ROLES : [["", "Choose"], ...ROLES], role, { name: "role", required: true })),
 ];
 
 /** @type {(urls: string) => string[]} */
-const urlList = (urls) => urls.split(",").map((url) => url.trim());
+function urlList(urls) {
+    const list = urls.split(",").map((url) => url.trim());
+    // Only ASCII can be sent in a header. The server checks the rest.
+    const wrong = list.find((url) => !/^(?=[!-~]+$)(https?:\/\/[^/@?]+:\d+|unixs?:\/\/.+)$/.test(url));
+    if (wrong !== undefined) throw new Error(`"${wrong}" is no peer URL such as http://host:2380.`);
+    return list;
+}
 
 /**
- * Refuses what would fail only after the old member is gone, or when the new one starts.
- * @type {(given: NewMember, replaced?: Member) => void}
+ * The server learns a member's name only when that member starts.
+ * @type {(name: string, replaced?: Member) => Promise<void>}
  */
-function checkNewMember({ name, urls }, replaced) {
+async function checkName(name, replaced) {
     if (/[,=\s]/.test(name)) throw new Error("A member's name has no comma, equals sign or blank.");
-    const wrong = urlList(urls).find((url) => !/^(https?:\/\/[^\s/@?]+:\d+|unixs?:\/\/\S+)$/.test(url));
-    if (wrong !== undefined) throw new Error(`"${wrong}" is no peer URL such as http://host:2380.`);
-    const rival = members().find(
-        (other) =>
-            other.id !== replaced?.id && (other.name === name || other.peer_urls.some((url) => urlList(urls).includes(url))),
-    );
-    if (rival) throw new Error(`The member ${rival.name} has this name or peer URL.`);
+    await refreshState();
+    if (members().some((other) => other.id !== replaced?.id && other.name === name))
+        throw new Error(`Another member has the name ${name}.`);
 }
 
 /** @type {(given: NewMember) => Promise<void>} */
-async function addMember(given) {
-    await refreshState();
-    checkNewMember(given);
-    const { name, urls, role } = given;
+async function addMember({ name, urls, role }) {
+    await checkName(name);
     const request = { peerURLs: urlList(urls), isLearner: role === "learner", ...(role === "witness" && { isWitness: true }) };
     const { member, members: all } = await etcd("cluster/member/add", request);
+    showSettings(name, member, all, {});
+}
+
+/** @type {(name: string, member: ListedMember, all: ListedMember[], store: Record<string, string>) => void} */
+function showSettings(name, member, all, store) {
     const cluster = all.flatMap((one) => one.peerURLs.map((url) => `${one.ID === member.ID ? name : (one.name ?? "")}=${url}`));
     const settings = {
         ETCD_NAME: name,
         ETCD_INITIAL_CLUSTER: cluster.join(),
         ETCD_INITIAL_ADVERTISE_PEER_URLS: member.peerURLs.join(),
         ETCD_INITIAL_CLUSTER_STATE: "existing",
+        ...store,
     };
     // They get pasted into a shell.
     const lines = Object.entries(settings).map(([variable, value]) => `${variable}='${value.replaceAll("'", "'\\''")}'`);
@@ -176,5 +190,6 @@ async function addMember(given) {
         { title: `Start ${name}`, verb: "Done", dismiss: null, submit: refreshState },
         h("p", "It is added. Start it with an empty data directory and these settings:"),
         h("pre", { tabindex: 0 }, lines.join("\n")),
+        Boolean(store.ETCD_TIKV) && h("p", "Also give it the old member's other --tikv-* flags."),
     );
 }

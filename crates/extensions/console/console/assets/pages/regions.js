@@ -68,7 +68,7 @@ async function content(filters, refresh) {
                 Boolean(next) && link("Next page", "regions", { ...filters, from: next }),
             ],
             rows.length ? table("Regions", COLUMNS, rows, ids) : empty("No such region."),
-            note("★ marks the leader. A degraded region has a replica on a store that is down. Sizes are estimates."),
+            note("★ marks the leader. A degraded region has a replica that is down, damaged or missing. Sizes are estimates."),
         ),
     ];
 }
@@ -147,6 +147,7 @@ function moveButton({ id, replicas }, refresh) {
     };
     return action("Move", { title: `Move region ${id}`, submit }, () => [
         h("p", "It gets a replica on each of these stores, and on no other. The Plans page shows the progress, and cancels it."),
+        h("p", "A move that would leave it with fewer replicas or zones is refused."),
         stores().map((store) => checkbox(store.name, { name: store.id, checked: replicas.some((it) => it.store === store.id) })),
     ]);
 }

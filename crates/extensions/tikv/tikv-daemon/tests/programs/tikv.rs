@@ -4,6 +4,8 @@
 mod directories;
 #[path = "tikv/recovery.rs"]
 mod recovery;
+#[path = "tikv/redundancy.rs"]
+mod redundancy;
 #[path = "tikv/tools.rs"]
 mod tools;
 

@@ -3,8 +3,9 @@
 use anyhow::Context;
 use clap::Args;
 use prost::Message;
-use quorate_cli_common::CliError;
+use quorate_cli_common::{CliError, output};
 use quorate_etcd_client::Cause;
+use quorate_etcd_common::replacement::{SUCCESSOR_METADATA, check_successor_urls};
 use quorate_etcd_proto::{
     etcdserverpb::{
         Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -17,7 +18,7 @@ use quorate_raft::NodeId;
 use serde::Serialize;
 use tonic::metadata::MetadataValue;
 
-use super::{approvals, member::MemberJson, member_id, member_wait};
+use super::{approvals, member::MemberJson, member_id, member_store, member_wait};
 use crate::{
     args::{bad_arguments, coded},
     client::{
@@ -82,7 +83,7 @@ pub(crate) struct ReplaceArgs {
     /// Wait until the new member has started, has caught up and, unless it is a learner, votes
     #[arg(long)]
     wait: bool,
-    /// Replace the member even if regions need its store; see `store recover`
+    /// Replace the member even if it is running, or if regions need its store; see `store recover`
     #[arg(long)]
     force: bool,
 }
@@ -98,7 +99,7 @@ pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliErro
     let is_witness = args.witness;
     let request = MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness };
     let answer = approvals::ask(session, Call::of(&request)).await?;
-    session.show(&Added { name: name.clone(), answer, hex: session.global.hex })
+    session.show(&Added { name: name.clone(), answer, store: Vec::new(), hex: session.global.hex })
 }
 
 /// Removes a member.
@@ -157,32 +158,40 @@ pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
     let id = id_of(session, &args.arguments).await?;
     let channel = session.connect().await?;
     let listed = channel.unary(&MemberListRequest { linearizable: true }).await?;
-    let (old, others): (Vec<_>, Vec<_>) =
-        listed.members.into_iter().partition(|member| member.id == id);
+    let old = listed.members.iter().find(|member| member.id == id).cloned();
     let Member { name, peer_ur_ls, is_learner, .. } =
-        old.into_iter().next().with_context(|| format!("member {id:x} is not in the cluster"))?;
+        old.with_context(|| format!("member {id:x} is not in the cluster"))?;
     let peer_ur_ls = urls(&args.peer_urls).unwrap_or(peer_ur_ls);
-    if let Some(url) = peer_ur_ls.iter().find(|url| {
-        !matches!(url.split_once("://"), Some(("http" | "https" | "unix" | "unixs", _)))
-    }) {
-        return Err(bad_arguments(format!("{url} is not a peer URL such as http://host:2380")));
-    }
-    let taken = |other: &&Member| other.peer_ur_ls.iter().any(|url| peer_ur_ls.contains(url));
-    if let Some(other) = others.iter().find(taken) {
-        let other = other.id;
-        let urls = peer_ur_ls.join(",");
-        return Err(coded(1, format!("member {other:x} already uses {urls}: nothing is changed")));
-    }
+    check_successor_urls(&peer_ur_ls, id, &listed.members, &[]).map_err(|why| coded(1, why))?;
     let is_learner = is_learner && !is_to_vote(&channel, id).await?;
-    channel.start::<MemberRemoveResponse>(removal(id, args.force)).await?;
     let is_witness = NodeId(id).is_witness();
-    let request = MemberAddRequest { peer_ur_ls, is_learner, is_witness };
-    let added = channel.unary(&request).await;
-    let answer = added.map_err(|CallError { text, .. }| {
-        coded(1, format!("member {id:x} is removed, and none is added in its place yet: {text}"))
-    })?;
-    let added = Added { name, answer, hex: session.global.hex };
+    let store = if is_witness { Vec::new() } else { member_store::settings(session, &name).await };
+    let mut call = removal(id, args.force);
+    let successor = MetadataValue::try_from(peer_ur_ls.join(",")).context("send the peer URLs")?;
+    call.metadata.insert(SUCCESSOR_METADATA, successor);
+    let MemberRemoveResponse { header, members } = channel.start(call).await?;
+    let is_successor = |member: &&Member| member.id != id && member.peer_ur_ls == peer_ur_ls;
+    let answer = if let Some(successor) = members.iter().find(is_successor) {
+        // A new voter is listed as a learner until it has caught up.
+        let member = Some(Member { is_learner, ..successor.clone() });
+        MemberAddResponse { header, member, members }
+    } else {
+        // etcd and 0.6.0 have only removed the old member.
+        let request = MemberAddRequest { peer_ur_ls, is_learner, is_witness };
+        channel.unary(&request).await.map_err(|CallError { text, .. }| {
+            coded(
+                1,
+                format!("member {id:x} is removed, and none is added in its place yet: {text}"),
+            )
+        })?
+    };
+    let added = Added { name, answer, store, hex: session.global.hex };
     session.show(&added)?;
+    if !added.store.is_empty() {
+        output::complain(format_args!(
+            "also give the new member the old one's other --tikv-* flags"
+        ));
+    }
     if args.wait { member_wait::run(session, added.member().id, !is_learner).await } else { Ok(()) }
 }
 
@@ -213,6 +222,8 @@ fn urls(text: &str) -> Option<Vec<String>> {
 struct Added {
     name: String,
     answer: MemberAddResponse,
+    /// The variables that give it a store like that of the member which it replaces.
+    store: Vec<(&'static str, String)>,
     hex: bool,
 }
 
@@ -244,6 +255,9 @@ impl Answer for Added {
         let advertised = member.peer_ur_ls.join(",");
         out.line(format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={advertised:?}"));
         out.line("ETCD_INITIAL_CLUSTER_STATE=\"existing\"");
+        for (variable, value) in &self.store {
+            out.line(format!("{variable}={value:?}"));
+        }
     }
 
     fn fields(&self, out: &mut Lines) {

@@ -7,6 +7,7 @@ pub(crate) mod endpoint;
 pub(super) mod member;
 mod member_change;
 pub mod member_id;
+mod member_store;
 mod member_wait;
 pub(super) mod move_leader;
 pub(super) mod upgrade;
