@@ -180,7 +180,8 @@ export default {
       ["host-whitelist", "good", 421],
     ]) {
       await withServer(options, { [flag]: value }, async (server) => {
-        assert.equal((await post(server, "cluster", { ...CALL, origin: "http://other" })).status, status, flag);
+        const origin = flag === "cors" ? "http://other" : server.origin;
+        assert.equal((await post(server, "cluster", { ...CALL, origin })).status, status, flag);
       });
     }
     await withServer(options, { "discovery-password": "hunter2" }, async (server) => {

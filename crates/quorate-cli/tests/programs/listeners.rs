@@ -360,7 +360,8 @@ fn console_takes_a_named_certificate_from_its_own_page_and_never_as_the_user() {
     let own = format!("localhost:{port}");
     site.issue("ann", &[], &[]);
     let url = format!("https://127.0.0.1:{port}");
-    let _member = site.alone(&url, "--bcrypt-cost=4");
+    // Otherwise no other page would get as far as the check of its certificate.
+    let _member = site.alone(&url, "--bcrypt-cost=4 --cors=*");
     let run = |user: &str, line: &str| {
         let words = site.words(&format!("--cacert @/ca --cert @/{user} --key @/{user} {line}"));
         ctl(&url, &borrowed(&words))
@@ -402,6 +403,37 @@ fn console_takes_a_named_certificate_from_its_own_page_and_never_as_the_user() {
         let bundle = fs::read_to_string(site.path(&format!("{user}.json"))).unwrap();
         assert!(bundle.contains("bcrypt-cost"), "{bundle}");
     }
+}
+
+#[test]
+fn metrics_name_a_prefix_only_to_those_who_may_list_the_quotas() {
+    let site = Site::new();
+    let port = free_ports();
+    let root = site.issue("root", &[], &[]);
+    let ann = site.issue("ann", &[], &[]);
+    let url = format!("https://127.0.0.1:{port}");
+    let metrics = format!("127.0.0.1:{}", port + 1);
+    let _member =
+        site.alone(&url, &format!("--bcrypt-cost=4 --listen-metrics-urls=http://{metrics}"));
+    let run = |line: &str| {
+        let words = site.words(&format!("--cacert @/ca --cert @/root --key @/root {line}"));
+        ctl(&url, &borrowed(&words)).unwrap();
+    };
+    let names_prefix = |page: String| {
+        assert!(page.contains("quorate_quota_limit_keys{"), "{page}");
+        page.contains("/secret/")
+    };
+    let is_named_to = |client: &TlsConfig| names_prefix(site.ask(&url, client, "GET /metrics", ""));
+    let is_named_openly = || names_prefix(exchange(connect(&metrics), "GET /metrics", ""));
+    run("quota set /secret/ --keys 5");
+    assert!(is_named_to(&ann) && !is_named_openly());
+    for line in ["user add root:pw", "user add ann:pw", "user grant-role root root", "auth enable"]
+    {
+        run(line);
+    }
+    assert!(is_named_to(&root) && !is_named_to(&ann) && !is_named_openly());
+    run("user grant-role ann builtin:monitoring");
+    assert!(is_named_to(&ann));
 }
 
 #[test]
