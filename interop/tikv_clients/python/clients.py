@@ -1,7 +1,10 @@
 """PyPI's tikv-client and tikv-python against a cluster. usage: clients.py HOST:PORT,..."""
 import asyncio
+import json
 import sys
 import unittest
+import urllib.request
+from typing import Any
 
 import tikv
 
@@ -12,6 +15,12 @@ ENDPOINTS = sys.argv[1].split(",")
 # Every first byte, so that the keys cross all regions.
 PAIRS = [(bytes([first]) + b"p", b"value %d" % first) for first in range(255)]
 KEYS = [key for key, _ in PAIRS]
+
+
+def pd(route: str, body: object = None) -> Any:
+    data = None if body is None else json.dumps(body).encode()
+    with urllib.request.urlopen(f"http://{ENDPOINTS[0]}/pd/api/v1/{route}", data, timeout=60) as response:
+        return json.load(response)
 
 
 class TikvClient(unittest.TestCase):
@@ -37,6 +46,26 @@ class TikvClient(unittest.TestCase):
         client.delete_range(KEYS[20])
         self.assertEqual(client.scan_keys(b"", None, 1000), KEYS[10:20])
         client.batch_delete(KEYS)
+
+    def test_scans_with_stale_routes(self) -> None:
+        """The scanning client makes no other call, so it never looks a region up again."""
+        writer, scanner = (tikv_client.RawClient.connect(ENDPOINTS) for _ in range(2))
+        writer.batch_put(dict(PAIRS))
+        self.addCleanup(writer.batch_delete, KEYS)
+
+        def region(first_byte: int) -> Any:
+            return pd(f"region/key/{KEYS[first_byte].hex()}?format=hex")
+
+        def check_after(**operator: object) -> None:
+            pd("operators", operator)
+            self.assertEqual(scanner.scan(b"", None, 1000), PAIRS, operator)
+            self.assertEqual(scanner.scan_keys(KEYS[5], KEYS[250], 30), KEYS[5:35], operator)
+
+        check_after(name="split-region", keys=["10"])
+        check_after(name="transfer-leader", region_id=region(0)["id"], to_store_id=region(0)["leader"]["store_id"] % 3 + 1)
+        check_after(name="split-region", keys=["08", "20"])
+        check_after(name="merge-region", source_region_id=region(0x10)["id"], target_region_id=region(0x08)["id"])
+        check_after(name="merge-region", source_region_id=region(0x10)["id"], target_region_id=region(0x20)["id"])
 
     def test_optimistic_transactions(self) -> None:
         client = tikv_client.TransactionClient.connect(ENDPOINTS)

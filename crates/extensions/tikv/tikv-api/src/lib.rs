@@ -21,6 +21,7 @@ mod leader;
 mod load;
 mod machine;
 mod peers;
+mod rust_scans;
 mod scans;
 mod service;
 mod space;

@@ -39,6 +39,10 @@ const DESTROY_TIMEOUT_MS: u64 = 60_000;
 const RELAY_TIMEOUT_MS: u64 = 10_000;
 /// The most calls that this store waits for, and the most that it serves. More get no answer.
 const PEER_CALLS_MAX: usize = 16_384;
+/// The largest reply to another store's request. It must fit into a frame of their connection.
+pub(crate) const PEER_REPLY_BYTES_MAX: usize = 60 << 20;
+pub(crate) const REPLY_TOO_LARGE: &str =
+    "the response is too large to be forwarded: lower the limit";
 
 /// The order of the variants is part of the format.
 #[derive(Debug, Serialize, Deserialize)]
@@ -223,7 +227,10 @@ impl TikvStore {
 
     async fn serve(&self, method: KvMethod, request: Bytes) -> Option<Bytes> {
         let request = method.decode(request).ok()?;
-        let response = Box::pin(self.execute_in_region(method, request, None)).await.ok()?;
+        let mut response = Box::pin(self.execute_in_region(method, request, None)).await.ok()?;
+        if response.encoded_len() > PEER_REPLY_BYTES_MAX {
+            response = method.refusal(REPLY_TOO_LARGE);
+        }
         let mut encoded = Vec::with_capacity(response.encoded_len());
         response.encode(&mut encoded);
         Some(encoded.into())

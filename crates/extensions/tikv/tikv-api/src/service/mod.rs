@@ -31,11 +31,12 @@ use quorate_tikv_proto::kvrpcpb::{
     GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, StoreSafeTsResponse,
 };
 use quorate_tikv_region::StoreId;
-use quorate_tikv_txn::{KvMethod, KvResponse};
+use quorate_tikv_txn::{KvMethod, KvRequest, KvResponse};
 
 use crate::{
     TikvStore, UnknownOutcome,
     budget::{ClientBudget, SharedLimits},
+    rust_scans::{RustClient, RustScan},
 };
 
 /// The largest request. Well above the largest entry, so that an oversized write gets TiKV's error,
@@ -270,9 +271,21 @@ impl TikvService {
         let request = method.decode(request);
         let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
         let budget = ClientBudget::of_call(&call.connection().account);
+        let rust_scan = if let KvRequest::RawScan(scan) = &request {
+            RustClient::of(&call.metadata).map(|client| (client, Box::new(scan.clone())))
+        } else {
+            None
+        };
         let response = self.execute(request, request_bytes, call.connection(), &budget).await;
         let response = response.map_err(|UnknownOutcome| Status::unavailable(UNKNOWN_OUTCOME))?;
-        reply(&response, &call)
+        match (rust_scan, response) {
+            (Some((client, request)), KvResponse::RawScan(response)) => {
+                let account = Some(&budget.account);
+                let scan = RustScan { store: &self.store, request: &request, account };
+                reply(&Box::pin(scan.amend(client, response)).await.into(), &call)
+            }
+            (_, response) => reply(&response, &call),
+        }
     }
 
     /// Stores have no slowness score, so each reports the best one.
@@ -302,10 +315,13 @@ fn count_fields(mut request: Bytes, mut count: usize) -> Result<usize, Status> {
 }
 
 fn reply(response: &KvResponse, call: &GrpcCall) -> Result<CallReply, Status> {
-    match refusals::status_for_rust_client(response, &call.metadata) {
-        Some(status) => Err(status),
-        None => Ok(framed(response.encoded_len(), |out| response.encode(out))),
+    if let KvResponse::RawScan(scan) = response
+        && let Some(error) = &scan.region_error
+        && let Some(status) = RustClient::of(&call.metadata).and_then(|it| it.status_for(error))
+    {
+        return Err(status);
     }
+    Ok(framed(response.encoded_len(), |out| response.encode(out)))
 }
 
 /// The reply whose message of `length` bytes `encode` appends.

@@ -8,7 +8,7 @@
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
 //! | `locate` | the regions that the archive may leave out, in directed and seeded runs |
-//! | `leader`, `follower`, `cleanup`, `cleanup_guards`, `features`, `ranges`, `limits`, `rights`, `space` | directed tests |
+//! | `leader`, `follower`, `cleanup`, `cleanup_guards`, `features`, `ranges`, `limits`, `rights`, `rust_scans`, `space` | directed tests |
 
 mod cleanup;
 mod cleanup_guards;
@@ -22,6 +22,7 @@ mod limits;
 mod locate;
 mod ranges;
 mod rights;
+mod rust_scans;
 mod simulation;
 mod space;
 mod transaction;
