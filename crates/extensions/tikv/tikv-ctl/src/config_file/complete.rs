@@ -41,6 +41,11 @@ impl ServerFlags {
     /// Leaving a setting out would bootstrap another cluster, or drop its TLS.
     pub(super) fn complete(&mut self, left: &mut BTreeMap<String, String>) -> Result<()> {
         self.find_own_entry()?;
+        if self.get("--cert-file").is_some() {
+            // The server's default URLs are plain, and it refuses them beside certificates.
+            self.set_default(LISTEN_CLIENT, Some("https://localhost:2379".to_owned()));
+            self.set_default(LISTEN_PEER, Some("https://localhost:2380".to_owned()));
+        }
         self.set_default(ADVERTISE_CLIENT, self.get(LISTEN_CLIENT));
         self.set_default(ADVERTISE_PEER, self.get(LISTEN_PEER));
         self.bind_to_addresses();

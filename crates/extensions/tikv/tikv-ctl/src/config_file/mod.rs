@@ -239,7 +239,9 @@ mod tests {
   --peer-cert-file=tls.pem \
   --key-file=tls.key \
   --peer-key-file=tls.key \
+  --listen-peer-urls=https://localhost:2380 \
   --advertise-client-urls=https://10.0.0.1:20160 \
+  --initial-advertise-peer-urls=https://localhost:2380 \
   --client-cert-auth \
   --peer-client-cert-auth \
   --tikv-labels=host=h,zone=a
