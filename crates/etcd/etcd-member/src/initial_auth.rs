@@ -5,8 +5,8 @@
 //! users its backup had. One that has served is left alone once its users were changed otherwise,
 //! or authentication was disabled.
 //!
-//! `ETCD_ROOT_PASSWORD` takes the same steps with a password, but only before any member has served:
-//! the clients of a running cluster may have no credentials. There the member refuses to start.
+//! `ETCD_ROOT_PASSWORD` takes the same steps with a password, but only before any member has
+//! served: a running cluster's clients may have no credentials. There the member refuses to start.
 
 use quorate_etcd_kv::auth::{AuthChange, AuthStore};
 
