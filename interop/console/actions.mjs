@@ -71,6 +71,27 @@ export default {
     return /status of 400/;
   },
 
+  async "a refused replacement removes no member"({ tab, demo }) {
+    const listed = async () => (await demo.call("cluster/member/list")).members;
+    const before = await listed();
+    await tab.open("members");
+    await tab.press("Replace node3");
+    await tab.type("Type node3 to confirm", "node3");
+    const [own, taken] = ["node3", "node2"].map((name) => before.find((it) => it.name === name).peerURLs[0]);
+    for (const [url, cause] of [
+      ["http://127.0.0.1:326800", /a port from 1 to 65535/],
+      [taken, /already uses/],
+      [own, /is running/],
+    ]) {
+      await tab.type("Peer URLs", url);
+      await tab.press("Replace");
+      await tab.see(cause);
+    }
+    await tab.press("Cancel");
+    assert.deepEqual(await listed(), before);
+    return /status of 400/;
+  },
+
   async "a member is added and replaced, its store is filled by plans and drained, and it is removed"({ tab, options }) {
     await tab.open("stores");
     await tab.press("Drain node3");
@@ -103,7 +124,6 @@ export default {
     await tab.press(`Replace ${id}`);
     await tab.type("Name", "node4");
     await tab.type("Peer URLs", `http://127.0.0.1:${Number(options.port) + 7}`);
-    await tab.choose("Role", "voter");
     await tab.type(`Type ${id} to confirm`, id);
     const settings = await announce(tab, "Replace");
 

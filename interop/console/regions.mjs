@@ -56,4 +56,20 @@ export default {
     await tab.see("No such region");
     assert.equal((await demo.post({ placement: { route: "regions" } })).status, 400);
   },
+
+  async "a move to fewer stores is refused, and a forced one shows as degraded"({ tab, demo, options }) {
+    const { id, peers } = await pd(demo, "region/key/page%2Fz");
+    const stores = peers.map((peer) => String(peer.store_id));
+    await tab.open("regions", { id });
+    await tab.press(`Move region ${id}`);
+    await tab.role("checkbox", "node3").click();
+    await tab.press("Move");
+    await tab.see(/from 3 to 2 replicas/);
+    await tab.press("Cancel");
+    await ctl(options, demo, "region", "move", String(id), ...stores.slice(1), "--force");
+    await tab.seeRow("Regions", /Degraded/);
+    await ctl(options, demo, "region", "move", String(id), ...stores);
+    await tab.seeRow("Regions", /Healthy/);
+    return /status of 400/;
+  },
 };
