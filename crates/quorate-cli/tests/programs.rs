@@ -51,6 +51,9 @@ mod disk;
 #[path = "programs/doctor.rs"]
 mod doctor;
 #[cfg(test)]
+#[path = "programs/erasure.rs"]
+mod erasure;
+#[cfg(test)]
 #[path = "programs/error_codes.rs"]
 mod error_codes;
 #[cfg(test)]

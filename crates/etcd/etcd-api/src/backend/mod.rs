@@ -311,12 +311,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Resolves once the free space in the file of the state is given back to the system; at once
-    /// when there is little.
+    /// Resolves once the free space in the file of the state is given back to the system, and no
+    /// file holds a compacted value.
     ///
     /// # Errors
-    /// [`ServerError::Internal`] when the smaller file can't be written. The member goes on with
-    /// the old one.
+    /// [`ServerError::Internal`] when the new files can't be written, or old ones are still in use.
+    /// The member goes on with the old ones.
     fn defragment(&self) -> impl Future<Output = Result<(), ServerError>> + Send {
         std::future::ready(Ok(()))
     }

@@ -43,7 +43,7 @@ pub struct StoppedMember {
     last: EntryId,
     /// The voters after `last`.
     membership: Option<Membership>,
-    /// Where the log would start without the applied entries; `None` if it does not lead to the state.
+    /// The log's start without the applied entries; `None` if the log does not lead to the state.
     applied: Option<SnapshotMeta>,
     site_rules: Option<&'static SiteRules>,
 }

@@ -175,7 +175,7 @@ mod tests {
 
     use super::*;
 
-    /// For how many seconds, up to 100, the leader waits for a follower that is as `at` that second.
+    /// The seconds, up to 100, that a leader waits for a follower that is as `at` each second.
     fn waited(at: impl Fn(u64) -> (bool, u64, ProgressState)) -> usize {
         let mut laggards = Laggards::new(Mono(0));
         let is_awaited = |second: &u64| {
