@@ -310,6 +310,10 @@ async fn member_and_store_keep_to_permissions_and_audit() {
     };
     let read_log = || fs::read_to_string(&site.words("@/log")[0]).unwrap();
     site.issue("stranger", &[], &[]);
+    // A change needs the role root even where a stranger is admitted.
+    let off =
+        "--cacert @/ca --cert @/app --key @/app --user=root:secret settings set tikv-auth off";
+    ctl(&secure, &borrowed(&site.words(off))).unwrap();
     wait_until("the log has room for a refusal", || {
         assert!(set("stranger", "1").unwrap_err().contains("needs the role root"));
         is_audited(&read_log(), "SetSetting", &["audit: refused", "user\":\"stranger"])

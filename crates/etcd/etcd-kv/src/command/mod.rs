@@ -529,7 +529,7 @@ mod tests {
             assert_eq!(Command::version_of(&command.encode()), Some(command.version()));
         }
         let of = |bytes: &'static [u8]| Command::version_of(&Bytes::from_static(bytes));
-        assert_eq!(of(&[9, 1, 2, 3]), Some(9));
+        assert_eq!(of(&[10, 1, 2, 3]), Some(10));
         for garbage in [&[][..], &[0], &[1], &[1, 0x22, 0xff]] {
             assert_eq!(of(garbage), None, "{garbage:?}");
         }
@@ -603,7 +603,7 @@ mod tests {
     #[test]
     fn unknown_versions_and_garbage_are_errors() {
         assert!(matches!(Command::decode(&[]), Err(Error::CommandVersion { found: 0, .. })));
-        assert!(matches!(Command::decode(&[9, 1]), Err(Error::CommandVersion { found: 9, .. })));
+        assert!(matches!(Command::decode(&[10, 1]), Err(Error::CommandVersion { found: 10, .. })));
         assert!(matches!(Command::decode(&[1]), Err(Error::CommandMalformed { .. })));
         assert!(matches!(Command::decode(&[1, 0x22, 0xff]), Err(Error::CommandMalformed { .. })));
     }

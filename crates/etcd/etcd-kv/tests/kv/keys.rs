@@ -347,16 +347,16 @@ fn an_unreadable_command_is_fatal() {
         command: Some(command),
         reply_bytes_max: usize::MAX,
     };
-    let newer = world.store.apply(&[entry(&[9, 0])], Durability::Relaxed).unwrap_err();
-    assert!(matches!(newer, Error::CommandVersion { found: 9, .. }) && newer.is_deterministic());
+    let newer = world.store.apply(&[entry(&[10, 0])], Durability::Relaxed).unwrap_err();
+    assert!(matches!(newer, Error::CommandVersion { found: 10, .. }) && newer.is_deterministic());
 }
 
 #[test]
 fn data_of_a_later_schema_is_refused() {
     let mut engine = MemoryEngine::new();
     let mut batch = Batch::new();
-    batch.put(Table("meta"), "schema", 9_u64.to_be_bytes());
+    batch.put(Table("meta"), "schema", 10_u64.to_be_bytes());
     engine.commit(batch, Durability::Durable).unwrap();
     let opened = Store::open(Box::new(engine));
-    assert!(matches!(opened, Err(Error::SchemaVersion { found: 9, supported: 8 })));
+    assert!(matches!(opened, Err(Error::SchemaVersion { found: 10, supported: 9 })));
 }

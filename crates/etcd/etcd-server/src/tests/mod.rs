@@ -30,6 +30,7 @@ mod repair;
 mod room;
 mod start;
 mod state_file;
+mod tikv_auth;
 mod trough;
 mod twins;
 mod unfinished_restore;

@@ -218,6 +218,8 @@ fn reply_to_auth_enable_waits_for_a_store_that_does_not_answer() {
     let program = store.serve(&members[1].join_flag());
     store.ctl("raw put key value");
     members[0].ctl("user add root:secret");
+    // With the setting on, no lease would stand in for the store's confirmation.
+    members[0].ctl("settings set tikv-auth off");
     let as_root =
         |line: &str| members[0].try_ctl(&format!("--command-timeout=1m --user=root:secret {line}"));
 

@@ -289,15 +289,15 @@ fn restored_cluster_has_the_newest_level_unless_a_lower_one_is_given() {
     assert!(!restore(&["--feature-level=99"]));
     assert!(restore(&[]));
     let program = members.start(0, "");
-    assert!(members.ctl("upgrade status").contains("feature level 8\n"));
+    assert!(members.ctl("upgrade status").contains("feature level 9\n"));
     assert!(program.end(Signal::TERM).success());
     fs::remove_dir_all(format!("{home}/m0")).unwrap();
 
     assert!(restore(&["--feature-level=2"]));
     let _program = members.start(0, "--tikv");
     members.ctl("put key value");
-    wait_logged(&members.log(0), "upgrade finalize 8");
+    wait_logged(&members.log(0), "upgrade finalize 9");
     assert!(members.try_ctl("raw get key").unwrap_err().contains("feature level 2"));
-    members.ctl("upgrade finalize 8");
+    members.ctl("upgrade finalize 9");
     assert_eq!(members.ctl("raw put key value"), "OK\n");
 }
