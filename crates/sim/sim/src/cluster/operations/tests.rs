@@ -119,3 +119,14 @@ fn each_injected_bug_of_the_archive_violates_its_invariant() {
         assert_eq!(violation.judge, judge, "{violation}");
     }
 }
+
+#[test]
+fn cluster_with_authentication_and_regions_records_tikv_auth_in_either_order() {
+    for acts in [[Act::EnableAuth, Act::EnableRegions], [Act::EnableRegions, Act::EnableAuth]] {
+        let mut deployment = run(3, 0, &acts).unwrap();
+        let state = deployment.current_state(deployment.members[0]).unwrap();
+        assert!(!state.auth().tenants().is_tikv_auth_unset(), "{acts:?}");
+        drop(state);
+        deployment.perform(Act::RestoreSnapshot).unwrap();
+    }
+}
