@@ -131,7 +131,7 @@ quorate_engine::replicated_tables! {
     pub(crate) const AUTH_TOKEN = "auth_token" {
         /// The raised revision ends all earlier tokens.
         TOKEN_ROWS = b"" =>
-            backup: Rebuilt, archive: Rebuilt, standby: Rebuilt, recovery: Copied;
+            backup: Rebuilt, archive: Rebuilt, standby: Rebuilt, recovery: Rebuilt;
     }
 
     pub(crate) const SITE = "site" {
