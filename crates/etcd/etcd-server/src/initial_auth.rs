@@ -1,6 +1,9 @@
 //! `--initial-auth`: protects a cluster before it serves its first client.
 
-use quorate_etcd_kv::Command;
+use quorate_etcd_kv::{
+    Command,
+    auth::{AuthChange, Caller, ROOT},
+};
 use quorate_etcd_member::{
     INITIAL_AUTH_IS_OFF, asks_for_auth, next_initial_change, unmet_auth_requirement,
 };
@@ -23,8 +26,12 @@ pub(crate) fn due(shared: &Shared) -> Option<Command> {
 pub(crate) fn due_for_tikv(shared: &Shared) -> Option<Command> {
     let reader = shared.state.reader.load();
     let is_possible = reader.auth().is_enabled() && reader.auth().tenants().is_in_force();
-    (is_possible && reader.lacks_tikv_auth_choice().unwrap_or(true))
-        .then(crate::tikv_auth::enforcement)
+    (is_possible && reader.lacks_tikv_auth_choice().unwrap_or(true)).then(tikv_enforcement)
+}
+
+/// The command that turns `tikv-auth` on, on the server's own authority.
+pub(crate) fn tikv_enforcement() -> Command {
+    Command::By(Caller::certified(ROOT), Box::new(AuthChange::TikvAuth(true).into()))
 }
 
 /// The reason why this member, which has caught up, will not begin to serve.

@@ -6,10 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use quorate_etcd_api::backend::ServerError;
-use quorate_etcd_kv::{
-    Command, FEATURE_LEVEL_TIKV_AUTH, ReadError,
-    auth::{AuthChange, Caller, ROOT},
-};
+use quorate_etcd_kv::{FEATURE_LEVEL_TIKV_AUTH, ReadError};
 use quorate_raft::NodeId;
 
 use crate::{
@@ -18,11 +15,6 @@ use crate::{
     peer_calls::dispatch::{TIKV_STRANGERS, call_once},
     shared::Shared,
 };
-
-/// The command that turns `tikv-auth` on, on the server's own authority.
-pub(crate) fn enforcement() -> Command {
-    Command::By(Caller::certified(ROOT), Box::new(AuthChange::TikvAuth(true).into()))
-}
 
 /// Refuses a rise to `wanted` that would turn `tikv-auth` on under a cluster's clients. The member
 /// must have caught up, and all members must support that level.

@@ -28,7 +28,7 @@ impl Handle {
     /// level 7 it fails.
     pub fn enforce_tikv_auth(&self, done: impl FnOnce() + Send + 'static) {
         let waiter = Waiter::Call(Box::new(|_| done()));
-        self.0.propose(&crate::tikv_auth::enforcement(), Scope::Anywhere, Some(waiter));
+        self.0.propose(&crate::initial_auth::tikv_enforcement(), Scope::Anywhere, Some(waiter));
     }
 
     /// Notes the highest feature level that a joined store supports, from its handshake. `None`:

@@ -168,7 +168,9 @@ impl RustScan<'_> {
             if bytes > PEER_REPLY_BYTES_MAX {
                 return Err(refused(REPLY_TOO_LARGE));
             }
-            charge.iter_mut().for_each(|charge| charge.set(bytes));
+            if let Some(charge) = charge.as_mut() {
+                charge.set(bytes);
+            }
             kvs.extend(part);
             let (bound, next) = if self.request.reverse {
                 (&mut rest.end, covered.start)
