@@ -22,6 +22,17 @@ use quorate_raft::{EntryId, EntryKind, Index, SnapshotMeta, Term};
 /// The folder of the data directory with the keys and their history from before each jump.
 pub const BEFORE_FORCING: &str = "before-forcing";
 
+/// The start of 2027. Counting from there keeps revisions short for clients that hold them as floats.
+const BUMP_EPOCH_MS: u64 = 1_798_761_600_000;
+/// The 10,000 writes a second for which [`BUMP_REVISIONS_DEFAULT`] lasts a day.
+const BUMP_REVISIONS_PER_MS: u64 = 10;
+
+/// The bump grows with the time. A cluster that was forced earlier from another survivor has left no
+/// trace in this directory, and a constant would give its revisions out again.
+fn default_bump(now_ms: u64) -> u64 {
+    BUMP_REVISIONS_DEFAULT + now_ms.saturating_sub(BUMP_EPOCH_MS) * BUMP_REVISIONS_PER_MS
+}
+
 /// Bumps the revision of `store`, if this start forces a new cluster.
 pub(crate) fn bump(
     opening: &mut HostBuilder,
@@ -33,7 +44,7 @@ pub(crate) fn bump(
     let asked = config.forced_bump_revisions;
     // A standby gives out no revisions of its own.
     let is_standby = store.reader().standby_refusal().is_some();
-    let revisions = asked.or((!is_standby).then_some(BUMP_REVISIONS_DEFAULT));
+    let revisions = asked.or((!is_standby).then(|| default_bump(config.started_at_ms)));
     let Some(revisions) = revisions.and_then(NonZeroU64::new).filter(|_| opening.forces()) else {
         return Ok(store);
     };

@@ -62,6 +62,7 @@ impl Process {
             extension.prepare_member(&mut config)?;
         }
         let runtime = self.ports.runtime.clone();
+        config.started_at_ms = runtime.wall_ms();
         let env = Env {
             vfs: Arc::clone(&self.ports.data_vfs),
             clock: runtime.clock().clone(),

@@ -52,8 +52,10 @@ pub struct ServerConfig {
     /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
     /// The revisions that a forced cluster skips, with all history before them compacted; 0 keeps
-    /// both. `None` skips as many as a restore, and first sets the history aside.
+    /// both. `None` chooses them by the time, and first sets the history aside.
     pub forced_bump_revisions: Option<u64>,
+    /// The time of this start, in Unix milliseconds; 0 if it is unknown.
+    pub started_at_ms: u64,
     /// The peers may lie, and what they send is screened (`--consensus accountable`).
     pub is_accountable: bool,
     /// The implementation of that mode; `None` in a program without the extension `accountable`.
@@ -220,6 +222,7 @@ impl Default for ServerConfig {
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             forces_new_cluster: false,
             forced_bump_revisions: None,
+            started_at_ms: 0,
             has_initial_auth: false,
             is_accountable: false,
             account_mode: None,

@@ -374,6 +374,18 @@ fn forced_cluster_bumps_once_and_later_members_agree() {
 }
 
 #[test]
+fn survivor_that_is_forced_later_begins_above_the_first() {
+    let (mut cluster, _) = forced_with_bump(None);
+    let config = cluster.config_mut(0).clone();
+    let [first, second] = [0, 60_000].map(|later_ms| {
+        let config = ServerConfig { started_at_ms: 1_800_000_000_000 + later_ms, ..config.clone() };
+        let started = try_start(Arc::new(cluster.copy_disk(0)), &Arc::default(), config);
+        started.unwrap().handle.reader().revision()
+    });
+    assert_eq!(second - first, 600_000);
+}
+
+#[test]
 fn forced_cluster_keeps_its_revisions_with_a_bump_of_zero() {
     let (mut cluster, revision) = forced_with_bump(Some(0));
     cluster.crash(0);

@@ -82,13 +82,13 @@ pub(super) const FLAGS: &[Flag] = &[
     text(
         "force-new-cluster-bump-revision",
         "N",
-        "'1000000000'",
+        "''",
         Modes::RAFT,
         Protects::Data,
         forced_bump_revision,
         "In a forced new cluster, advance the revision by this much and compact there, so that \
-         clients that saw later data resync. Unless the flag is given, the history is first set \
-         aside. 0 gives revisions out again, as etcd does.",
+         clients that saw later data resync. By default it is at least 1000000000, and the \
+         history is first set aside. 0 gives revisions out again, as etcd does.",
     )
     .own(),
 ];
@@ -129,7 +129,7 @@ fn replace_damaged(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 }
 
 fn forced_bump_revision(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
-    draft.forced_bump_revisions = Some(values::number(value)?);
+    draft.forced_bump_revisions = (!value.is_empty()).then(|| values::number(value)).transpose()?;
     Ok(())
 }
 
