@@ -260,6 +260,7 @@ impl Draft {
             has_initial_auth: self.has_initial_auth,
             forces_new_cluster: self.forces_new_cluster,
             forced_bump_revisions: self.forced_bump_revisions,
+            started_at_ms: 0,
             replaces_damaged: self.replaces_damaged,
             known_damage: None,
             client_tls: None,
