@@ -133,6 +133,21 @@ fn lock_outlasts_the_command_while_a_child_runs() {
 }
 
 #[test]
+fn full_log_pipe_does_not_let_a_child_outlive_the_lock() {
+    let (_member, endpoint, home) = member();
+    // The command fills standard error, which the test never reads, and leaves a child.
+    let job = "(dd if=/dev/zero of=/proc/self/fd/3 oflag=nonblock 3>&2 2>/dev/null)
+        sleep 600 & echo $!; echo $$";
+    let line = ["ctl", "--endpoints", &endpoint, "lock", "job", "--exec", "sh", "-c", job];
+    let mut holder = Program::spawn(quorate().current_dir(&home).args(line));
+    let child = next_id(&mut holder);
+    let command = next_id(&mut holder);
+    wait_until("the command's end", || !is_running(command));
+    holder.signal(Signal::KILL);
+    wait_until("the child's end", || !is_running(child));
+}
+
+#[test]
 fn children_from_before_ctl_are_left_alone() {
     let (_member, endpoint, _home) = member();
     let script = r#"sleep 600 >&- 2>&- & echo $!

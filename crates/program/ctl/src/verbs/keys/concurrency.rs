@@ -22,7 +22,7 @@ use quorate_etcd_proto::{
 use tokio::sync::mpsc;
 
 use super::{
-    job::{Descendants, Job},
+    job::{self, Descendants, Job},
     lease, watch,
 };
 use crate::{
@@ -170,7 +170,7 @@ async fn hold(
         if let ([program, arguments @ ..], Some(descendants)) = (command, &mut descendants) {
             let job = ownership.job(program, arguments);
             return tokio::select! {
-                outcome = job.run(descendants, renewals, &mut stop) => outcome,
+                outcome = job::run(&job, descendants, renewals, &mut stop) => outcome,
                 lost = ownership.lost(session) => Err(lost),
             };
         }

@@ -3,12 +3,14 @@
 //!
 //! `ctl` may be killed or stopped at any moment, so a second process, the [`supervisor`], starts
 //! the command. `ctl` tells it through a pipe until when the lease is certain to last. Each of the
-//! two ends the command's processes if the other one dies.
+//! two ends the command's processes if the other one dies. The supervisor prints nothing, since a
+//! full pipe or a terminal could halt it: it reports to `ctl` through a second pipe.
 
 mod descendants;
 pub(crate) mod supervisor;
 
 use std::{
+    convert::Infallible,
     ffi::OsString,
     io,
     os::{fd::AsRawFd, unix::process::CommandExt},
@@ -17,13 +19,17 @@ use std::{
 };
 
 use anyhow::Context;
-use quorate_cli_common::CliError;
+use quorate_cli_common::{CliError, output};
 use rustix::{
     io::{FdFlags, fcntl_setfd},
-    process::{Pid, Signal, kill_process},
+    process::{Pid, RawPid, Signal, kill_process},
 };
-use serde::{Deserialize, Serialize};
-use tokio::{io::AsyncWriteExt, net::unix::pipe, sync::watch};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
+    net::unix::pipe,
+    sync::watch,
+};
 
 pub(super) use self::descendants::Descendants;
 use super::lease::Renewal;
@@ -60,6 +66,36 @@ impl Deadlines {
     }
 }
 
+/// A line from the supervisor.
+#[derive(Debug, Deserialize, Serialize)]
+enum Report {
+    /// The command has ended, and has left this process, perhaps among others.
+    Waiting(RawPid),
+    /// All processes have ended, and `ctl` is to exit with this code and error.
+    Failed(u8, String),
+}
+
+/// The receiving end of a pipe with one JSON value on each line.
+struct Inbox(Lines<BufReader<pipe::Receiver>>);
+
+impl Inbox {
+    fn new(pipe: pipe::Receiver) -> Self {
+        Self(BufReader::new(pipe).lines())
+    }
+
+    /// The next value; `None` once the sender has ended. It can be cancelled.
+    async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
+        serde_json::from_str(&self.0.next_line().await.ok()??).ok()
+    }
+}
+
+async fn send(pipe: &mut pipe::Sender, value: &(impl Serialize + Sync)) -> anyhow::Result<()> {
+    let line = serde_json::to_string(value)? + "\n";
+    // A broken pipe means that the other process has ended, which is noticed in another way.
+    let _ = pipe.write_all(line.as_bytes()).await;
+    Ok(())
+}
+
 /// A clock that two processes share, and that is never set.
 fn uptime() -> anyhow::Result<Duration> {
     let text = std::fs::read_to_string("/proc/uptime").context("read /proc/uptime")?;
@@ -67,71 +103,89 @@ fn uptime() -> anyhow::Result<Duration> {
     Ok(Duration::try_from_secs_f64(seconds.parse()?)?)
 }
 
-impl Job {
-    /// Runs the command until all its processes have ended. If this fails or is dropped, the caller
-    /// must [kill](Descendants::kill) those that remain before it releases the lock.
-    pub(super) async fn run(
-        &self,
-        descendants: &mut Descendants,
-        renewals: watch::Receiver<Option<Renewal>>,
-        stop: &mut StopSignals,
-    ) -> Result<(), CliError> {
-        let (supervisor, orders) = start_supervisor().context("start the command's supervisor")?;
-        let mut informing = std::pin::pin!(self.inform(orders, renewals));
-        loop {
-            let ended = tokio::select! {
-                ended = descendants.next_end() => ended?,
-                informed = &mut informing => return Err(informed.into()),
-                () = stop.asked() => {
-                    // It is not reaped yet, so the id is still its own.
-                    let _ = kill_process(supervisor, Signal::TERM);
-                    continue;
+/// Runs `job` until all its processes have ended. If this fails or is dropped, the caller must
+/// [kill](Descendants::kill) those that remain before it releases the lock.
+pub(super) async fn run(
+    job: &Job,
+    descendants: &mut Descendants,
+    renewals: watch::Receiver<Option<Renewal>>,
+    stop: &mut StopSignals,
+) -> Result<(), CliError> {
+    let (supervisor, orders, reports) =
+        start_supervisor().context("start the command's supervisor")?;
+    let ended = async {
+        let status = loop {
+            tokio::select! {
+                ended = descendants.next_end() => {
+                    let (process, status) = ended?.context("the command's supervisor is gone")?;
+                    if process == supervisor {
+                        break status;
+                    }
                 }
-            };
-            let (process, status) = ended.context("the command's supervisor is gone")?;
-            if process != supervisor {
-                continue;
+                // It is not reaped yet, so the id is still its own.
+                () = stop.asked() => {
+                    let _ = kill_process(supervisor, Signal::TERM);
+                }
             }
-            return match status.code() {
-                Some(0) => Ok(()),
-                // The supervisor has printed the error.
-                Some(code) => Err(CliError::Silent(u8::try_from(code).unwrap_or(1))),
-                None => Err(coded(1, format!("the command's supervisor ended by {status}"))),
-            };
-        }
+        };
+        // The command's processes have the pipe of the reports too, and keep it open.
+        descendants.kill().await?;
+        Ok::<_, CliError>(status)
+    };
+    let reported = async { Ok(take_reports(reports).await) };
+    let outcome = tokio::select! {
+        both = async { tokio::try_join!(ended, reported) } => both?,
+        Err(error) = inform(job, orders, renewals) => return Err(error.into()),
+    };
+    match outcome {
+        (_, Some(failure)) => Err(failure),
+        (status, None) if status.success() => Ok(()),
+        (status, None) => Err(coded(1, format!("the command's supervisor ended by {status}"))),
     }
+}
 
-    /// Sends the job, and then the deadlines of each renewal. Returns only with an error.
-    async fn inform(
-        &self,
-        mut orders: pipe::Sender,
-        mut renewals: watch::Receiver<Option<Renewal>>,
-    ) -> anyhow::Error {
-        let mut line = serde_json::to_string(self).map_err(anyhow::Error::from);
-        loop {
-            match line {
-                // A broken pipe means that the supervisor has ended, and its status says why.
-                Ok(line) => drop(orders.write_all((line + "\n").as_bytes()).await),
-                Err(error) => return error,
-            }
-            line = async {
-                renewals.changed().await?;
-                let renewal = renewals.borrow_and_update().context("the lease was not renewed")?;
-                Ok(serde_json::to_string(&Deadlines::of(renewal)?)?)
-            }
-            .await;
+/// Sends the job, and then the deadlines of each renewal.
+async fn inform(
+    job: &Job,
+    mut orders: pipe::Sender,
+    mut renewals: watch::Receiver<Option<Renewal>>,
+) -> anyhow::Result<Infallible> {
+    send(&mut orders, job).await?;
+    loop {
+        renewals.changed().await?;
+        let renewal = renewals.borrow_and_update().context("the lease was not renewed")?;
+        send(&mut orders, &Deadlines::of(renewal)?).await?;
+    }
+}
+
+/// Returns the failure that the supervisor reports, if any.
+async fn take_reports(mut reports: Inbox) -> Option<CliError> {
+    loop {
+        match reports.next().await? {
+            // The renewals go on while standard error is blocked.
+            Report::Waiting(process) => drop(tokio::task::spawn_blocking(move || {
+                output::complain(format_args!(
+                    "the command has ended; the lock is held until the processes that it left have \
+                     ended too, such as {process}"
+                ));
+            })),
+            Report::Failed(code, text) => return Some(coded(code, text)),
         }
     }
 }
 
-fn start_supervisor() -> io::Result<(Pid, pipe::Sender)> {
-    let (orders, inherited) = pipe::pipe()?;
-    let inherited = inherited.into_blocking_fd()?;
-    fcntl_setfd(&inherited, FdFlags::empty())?;
+fn start_supervisor() -> io::Result<(Pid, pipe::Sender, Inbox)> {
+    let (orders, their_orders) = pipe::pipe()?;
+    let (their_reports, reports) = pipe::pipe()?;
+    let inherited = [their_orders.into_blocking_fd()?, their_reports.into_blocking_fd()?];
     // This path still names the running program after an upgrade has replaced its file.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0(supervisor::NAME).arg(format!("/proc/self/fd/{}", inherited.as_raw_fd()));
-    Ok((Pid::from_child(&command.spawn()?), orders))
+    command.arg0(supervisor::NAME);
+    for end in &inherited {
+        fcntl_setfd(end, FdFlags::empty())?;
+        command.arg(format!("/proc/self/fd/{}", end.as_raw_fd()));
+    }
+    Ok((Pid::from_child(&command.spawn()?), orders, Inbox::new(reports)))
 }
 
 #[cfg(test)]

@@ -8,64 +8,61 @@ use std::{
 };
 
 use anyhow::Context;
-use quorate_cli_common::{CliError, output};
+use quorate_cli_common::CliError;
 use rustix::process::{Pid, RawPid, Signal, setpgid};
-use serde::de::DeserializeOwned;
-use tokio::{
-    io::{AsyncBufReadExt, BufReader, Lines},
-    net::unix::pipe,
-};
+use tokio::net::unix::pipe;
 
-use super::{Deadlines, Descendants, Job, descendants, uptime};
+use super::{Deadlines, Descendants, Inbox, Job, Report, descendants, send, uptime};
 use crate::{args::coded, signals::StopSignals};
 
-/// The name under which the binary acts as the supervisor.
-pub const NAME: &str = "lock-supervisor";
+/// The name under which the binary acts as the supervisor. It shares no word with `ctl`'s command
+/// line, so that one `pkill -f` does not end both.
+pub const NAME: &str = "command-supervisor";
 
-/// The receiving end of the pipe from `ctl`.
-struct Orders(Lines<BufReader<pipe::Receiver>>);
-
-impl Orders {
-    /// The next line; `None` once `ctl` has ended. It can be cancelled.
-    async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
-        serde_json::from_str(&self.0.next_line().await.ok()??).ok()
-    }
-}
-
-/// Runs the supervisor, whose one argument is the path of the pipe from `ctl`.
+/// Runs the supervisor, whose arguments are the paths of the pipes from and to `ctl`.
 ///
 /// # Errors
-/// With the command's exit code, or 1 if the command was ended or could not be started.
+/// The pipes cannot be opened. Any later failure is reported to `ctl`.
 pub fn supervise(arguments: &[OsString]) -> Result<(), CliError> {
+    let [orders, reports] = arguments else {
+        return Err(coded(1, "only `quorate ctl` starts this program"));
+    };
     crate::block_on(Box::pin(async {
-        let mut stop = StopSignals::listen()?;
-        let mut descendants = Descendants::adopt()?;
-        let path = arguments.first().context("only `quorate ctl` starts this program")?;
-        let orders = pipe::OpenOptions::new().open_receiver(path)?;
-        let mut orders = Orders(BufReader::new(orders).lines());
-        let first = async { Some((orders.next().await?, orders.next().await?)) };
-        let first = stop.cancels(async { first.await.ok_or(CliError::Silent(1)) });
-        let (job, deadlines): (Job, Deadlines) = first.await?;
-        if uptime()? >= deadlines.terminate {
-            return Err(unrenewed());
-        }
-        let command = Command::new(&job.program)
-            .args(&job.arguments)
-            .envs(job.environment.iter().cloned())
-            .spawn()
-            .map_err(|error| coded(1, format!("run {}: {error}", job.program.display())))?;
-        let command = Pid::from_child(&command);
-        let outcome = watch(command, &mut descendants, orders, deadlines, &mut stop).await;
-        descendants.kill().await?;
-        let status = outcome?;
-        match status.code() {
-            Some(0) => Ok(()),
-            Some(code) => {
-                Err(coded(u8::try_from(code).unwrap_or(1), format!("exit status {code}")))
-            }
-            None => Err(coded(1, format!("{}: {status}", job.program.display()))),
-        }
+        let orders = Inbox::new(pipe::OpenOptions::new().open_receiver(orders)?);
+        let mut reports = pipe::OpenOptions::new().open_sender(reports)?;
+        let report = match run(orders, &mut reports).await {
+            Ok(()) => return Ok(()),
+            Err(CliError::Coded(code, text)) => Report::Failed(code, text),
+            Err(CliError::Failed(error)) => Report::Failed(1, format!("{error:#}")),
+            Err(other) => return Err(other),
+        };
+        Ok(send(&mut reports, &report).await?)
     }))
+}
+
+async fn run(mut orders: Inbox, reports: &mut pipe::Sender) -> Result<(), CliError> {
+    let mut stop = StopSignals::listen()?;
+    let mut descendants = Descendants::adopt()?;
+    let first = async { Some((orders.next().await?, orders.next().await?)) };
+    let first = stop.cancels(async { first.await.ok_or(CliError::Silent(1)) });
+    let (job, deadlines): (Job, Deadlines) = first.await?;
+    if uptime()? >= deadlines.terminate {
+        return Err(unrenewed());
+    }
+    let command = Command::new(&job.program)
+        .args(&job.arguments)
+        .envs(job.environment.iter().cloned())
+        .spawn()
+        .map_err(|error| coded(1, format!("run {}: {error}", job.program.display())))?;
+    let command = Pid::from_child(&command);
+    let outcome = watch(command, &mut descendants, orders, reports, deadlines, &mut stop).await;
+    descendants.kill().await?;
+    let status = outcome?;
+    match status.code() {
+        Some(0) => Ok(()),
+        Some(code) => Err(coded(u8::try_from(code).unwrap_or(1), format!("exit status {code}"))),
+        None => Err(coded(1, format!("{}: {status}", job.program.display()))),
+    }
 }
 
 /// Waits until no process is left, and returns the status of `command`. After an error, the caller
@@ -73,7 +70,8 @@ pub fn supervise(arguments: &[OsString]) -> Result<(), CliError> {
 async fn watch(
     command: Pid,
     descendants: &mut Descendants,
-    mut orders: Orders,
+    mut orders: Inbox,
+    reports: &mut pipe::Sender,
     mut deadlines: Deadlines,
     stop: &mut StopSignals,
 ) -> Result<ExitStatus, CliError> {
@@ -95,7 +93,8 @@ async fn watch(
                     deadlines = renewed;
                     continue;
                 }
-                failure = Some(coded(1, "ctl has ended, so its command was ended too"));
+                // `ctl` has ended.
+                failure = Some(CliError::Silent(1));
             }
             () = tokio::time::sleep(left) => {
                 if let Some(failure) = failure {
@@ -117,23 +116,15 @@ async fn watch(
                     for orphan in orphans.filter(|it| asked.insert(*it)) {
                         descendants::send(orphan, Signal::TERM);
                     }
-                } else if process == command {
-                    announce_wait(&descendants.children()?);
+                } else if process == command
+                    && let Some(&left) = descendants.children()?.first()
+                {
+                    send(reports, &Report::Waiting(left)).await?;
                 }
                 continue;
             }
         }
         asked = Some(descendants.signal(Signal::TERM)?.into_iter().collect());
-    }
-}
-
-fn announce_wait(remaining: &[RawPid]) {
-    if !remaining.is_empty() {
-        output::complain(format_args!(
-            "the command has ended; the lock is held until the processes that it left have ended \
-             too: {}",
-            output::listed(remaining)
-        ));
     }
 }
 
