@@ -261,8 +261,7 @@ impl EtcdCall<'_, '_> {
             Method::MemberList => done(&cluster::member_list(front, self.message().await?).await?),
             Method::MemberAdd => done(&cluster::member_add(front, self.message().await?).await?),
             Method::MemberRemove => {
-                let force = self.call.metadata.get(cluster::FORCE_METADATA);
-                let is_forced = force.is_some_and(|value| value == "true");
+                let is_forced = self.is_forced();
                 let successor = self.call.metadata.get(SUCCESSOR_METADATA).map(|urls| {
                     String::from_utf8_lossy(urls.as_bytes()).split(',').map(Into::into).collect()
                 });
@@ -357,7 +356,10 @@ impl EtcdCall<'_, '_> {
                 self.message::<()>().await?;
                 AuthChange::Enable(method == Method::AuthEnable)
             }
-            Method::UserAdd => auth::new_user(front, self.message().await?).await?,
+            Method::UserAdd => {
+                let is_forced = self.is_forced();
+                auth::new_user(front, self.message().await?, is_forced).await?
+            }
             Method::UserChangePassword => auth::new_password(front, self.message().await?).await?,
             Method::UserDelete => {
                 AuthChange::UserDelete(self.message::<pb::AuthUserDeleteRequest>().await?.name)
@@ -374,6 +376,10 @@ impl EtcdCall<'_, '_> {
             Method::RoleRevokePermission => AuthChange::RoleRevokePermission(self.message().await?),
             other => return Err(Status::unimplemented(format!("{other:?} has no handler"))),
         })
+    }
+
+    fn is_forced(&self) -> bool {
+        self.call.metadata.get(cluster::FORCE_METADATA).is_some_and(|value| value == "true")
     }
 
     /// The call's only message. A client can delay it indefinitely, so the caller is checked again

@@ -40,10 +40,11 @@ pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, Server
     Ok(Changed { header: Some(front.header()) })
 }
 
-/// The change that adds a user, with its password hashed.
+/// The change that adds a user, with its password hashed. `is_forced` allows a deleted user's name.
 pub(crate) async fn new_user(
     front: &Front,
     request: pb::AuthUserAddRequest,
+    is_forced: bool,
 ) -> Result<AuthChange, ServerError> {
     let options = request.options.unwrap_or_default();
     let password = if options.no_password {
@@ -51,9 +52,32 @@ pub(crate) async fn new_user(
     } else {
         passwords::hash(front, request.password, &request.hashed_password).await?
     };
+    if front.settings.auth.client_cert_auth && !is_forced {
+        refuse_retired_name(front, &request.name).await?;
+    }
     let name = request.name.into();
     let options = Some(options);
     Ok(AuthChange::UserAdd(User { name, password, options, roles: Vec::new() }))
+}
+
+/// Refuses the name of a deleted user, whose certificate would log in as the new one.
+async fn refuse_retired_name(front: &Front, name: &str) -> Result<(), ServerError> {
+    // A member that lags may have missed the deletion.
+    front.read_barrier().await?;
+    let reader = front.permitted(|access| access.root())?;
+    if name.is_empty() || !reader.auth().is_retired(name) {
+        return Ok(());
+    }
+    let refusal = if reader.auth().tenants().retired_names().is_some() {
+        "a user of this name was deleted, and its certificate would log in as the new user: choose \
+         another name, or revoke that certificate or rotate the CA and then run `quorate ctl user \
+         add NAME --force`"
+    } else {
+        "too many users were deleted to record their names, and a former user's certificate would \
+         log in as a new user of its name: make sure that no valid certificate has this name, and \
+         then run `quorate ctl user add NAME --force`"
+    };
+    Err(ServerError::Refused(refusal.to_owned()))
 }
 
 /// The change that sets a user's password. As in etcd, an empty password disables logins.

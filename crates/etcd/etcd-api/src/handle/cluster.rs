@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The metadata key that, with the value `true`, forces a member's removal although regions need
-/// its store, and its replacement although it runs.
+/// its store, its replacement although it runs, and the reuse of a deleted user's name.
 pub const FORCE_METADATA: &str = "quorate-force";
 
 /// The subsystem that answers for the regions. A member has it only while it has a store.

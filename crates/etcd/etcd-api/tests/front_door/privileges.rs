@@ -388,3 +388,25 @@ async fn take_over_that_ends_its_callers_token_reports_its_success() {
         assert!(error.to_string().contains("invalid auth token"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn deleted_name_is_refused_only_where_certificates_log_in() {
+    let delete = |name: &str| {
+        Command::By(Caller::certified(ROOT), Box::new(AuthChange::UserRetire(name.into()).into()))
+    };
+    let add = async |front: &Front, name: &str| {
+        let request = pb::AuthUserAddRequest { name: name.into(), ..Default::default() };
+        error_of(call(front, ROOT, Method::UserAdd, &request)).await
+    };
+    let (server, certifying) = member_with(MONITORING);
+    server.lag_behind(delete(ANN), 0);
+    assert!(add(&certifying, ANN).await.contains("a user of this name was deleted"));
+    assert_eq!(add(&certifying, "carl").await, "");
+    assert_eq!(add(&front(&server), ANN).await, "");
+
+    // The record of deleted names overflows, so any name may have had a certificate.
+    let long = "x".repeat(257 << 10);
+    as_root(&server, AuthChange::UserAdd(User { name: long.clone().into(), ..User::default() }));
+    server.apply(&delete(&long)).unwrap();
+    assert!(add(&certifying, "dora").await.contains("too many users were deleted"));
+}

@@ -8,7 +8,11 @@ use std::{
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
-use quorate_ctl::client::{channel::Channel, rpc::NO_TIMEOUT, session::Session};
+use quorate_ctl::client::{
+    channel::Channel,
+    rpc::{Call, NO_TIMEOUT},
+    session::Session,
+};
 use quorate_description::{Access, Limits, Record, reconcile, summary};
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
@@ -99,7 +103,8 @@ async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> 
             let name = String::from_utf8_lossy(&user.name).into_owned();
             let request =
                 pb::AuthUserAddRequest { name, options: user.options, ..Default::default() };
-            channel.unary(&request).await.map(drop)
+            // `init` describes a retired name again only after the CA was rotated.
+            channel.start::<()>(Call::of(&request).forced(true)).await
         }
         AuthChange::UserDelete(name) | AuthChange::UserRetire(name) => {
             channel.unary(&pb::AuthUserDeleteRequest { name }).await.map(drop)

@@ -15,7 +15,10 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_client::{Responses, Streamed, Unary, decode};
 use tokio_stream::{Stream, StreamExt};
-use tonic::{Status, metadata::MetadataMap};
+use tonic::{
+    Status,
+    metadata::{MetadataMap, MetadataValue},
+};
 
 use super::{
     channel::Channel,
@@ -44,6 +47,15 @@ impl Call {
     /// A call of the method that takes `request`.
     pub fn of<R: Unary>(request: &R) -> Self {
         Self::new(R::PATH, request)
+    }
+
+    /// The same call, which overrides the member's safety check if `is_forced`.
+    #[must_use]
+    pub fn forced(mut self, is_forced: bool) -> Self {
+        if is_forced {
+            self.metadata.insert("quorate-force", MetadataValue::from_static("true"));
+        }
+        self
     }
 
     /// A call of the method at `path`.

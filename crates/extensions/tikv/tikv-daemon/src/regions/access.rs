@@ -42,7 +42,7 @@ const ROLES_UNCONFIRMED: &str = "this store can't reach a majority of etcd's mem
                                  have revoked this user's rights: restore that majority, or show \
                                  the certificate of the user root";
 const RETIRED: &str = "permission denied: the user that this certificate names was deleted: show \
-                       another certificate, or run `quorate ctl user add`";
+                       the certificate of another user";
 const NO_USER: &str = "permission denied: tikv-auth is on, and this certificate's common name is \
                        no user: run `quorate ctl user add NAME --no-password`, and grant it a role";
 const NEEDS_ROOT: &str = "permission denied: this change needs the role root";

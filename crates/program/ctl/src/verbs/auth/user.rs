@@ -6,9 +6,9 @@ use quorate_cli_common::{CliError, output, terminal};
 use quorate_etcd_proto::{
     authpb::UserAddOptions,
     etcdserverpb::{
-        AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
-        AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest, AuthUserListRequest,
-        AuthUserListResponse, AuthUserRevokeRoleRequest,
+        AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest,
+        AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest,
+        AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
     },
 };
 use serde::Serialize;
@@ -18,6 +18,7 @@ use crate::{
     args::{bad_arguments, exactly},
     client::{
         credentials::{ask_password, input_line},
+        rpc::Call,
         session::Session,
     },
     print::{Answer, Done, Lines, json},
@@ -75,6 +76,9 @@ pub(crate) struct AddArgs {
     /// Create the user without a password, for client certificate authentication only
     #[arg(long)]
     no_password: bool,
+    /// Reuse a deleted user's name; its certificates log in again unless they are revoked
+    #[arg(long)]
+    force: bool,
 }
 
 /// The source of a new password.
@@ -150,8 +154,8 @@ async fn add(session: &Session, args: AddArgs) -> Result<(), CliError> {
     };
     let options = Some(UserAddOptions { no_password: args.no_password });
     let request = AuthUserAddRequest { name: name.into(), password, options, ..Default::default() };
-    let header = session.unary(&request).await?.header;
-    session.show(&Done { text: format!("User {name} created"), header })
+    let added: AuthUserAddResponse = session.start(Call::of(&request).forced(args.force)).await?;
+    session.show(&Done { text: format!("User {name} created"), header: added.header })
 }
 
 async fn delete(session: &Session, name: String) -> Result<(), CliError> {

@@ -116,11 +116,7 @@ pub(crate) async fn remove(session: &Session, args: &RemoveArgs) -> Result<(), C
 }
 
 fn removal(id: u64, is_forced: bool) -> Call {
-    let mut call = Call::of(&MemberRemoveRequest { id });
-    if is_forced {
-        call.metadata.insert("quorate-force", MetadataValue::from_static("true"));
-    }
-    call
+    Call::of(&MemberRemoveRequest { id }).forced(is_forced)
 }
 
 /// Changes a member's peer URLs.

@@ -306,6 +306,7 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
         let app = cluster.connect(nth, "app").await;
         assert!(!is_served(pd::<(), ()>(&app, "/pdpb.PD/GetMembers", ()).await));
     }
+    root("user add app --no-password --force");
 }
 
 #[tokio::test]
