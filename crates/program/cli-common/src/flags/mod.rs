@@ -21,8 +21,12 @@ const LIKENESS_MIN: f64 = 0.6;
 /// The suffix "; did you mean ...?" with the `known` word closest to `wrong`; empty if none is
 /// close.
 pub fn suggestion(wrong: &str, known: impl Iterator<Item = String>) -> String {
+    closest(wrong, known).map_or_default(|word| format!("; did you mean {word}?"))
+}
+
+/// The `known` word that is closest to `wrong`, if one is close.
+pub fn closest(wrong: &str, known: impl Iterator<Item = String>) -> Option<String> {
     let rated = known.map(|word| (strsim::normalized_damerau_levenshtein(wrong, &word), word));
     let alike = rated.filter(|(likeness, _)| *likeness >= LIKENESS_MIN);
-    let best = alike.max_by(|one, other| one.0.total_cmp(&other.0));
-    best.map_or_default(|(_, word)| format!("; did you mean {word}?"))
+    alike.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, word)| word)
 }

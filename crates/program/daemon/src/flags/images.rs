@@ -32,17 +32,28 @@ const RENAMED: [(&str, &str); 4] = [
 pub(super) struct AuthVariables {
     password: Option<String>,
     password_file: Option<String>,
-    forbids_none: bool,
+    /// The variable that forbids a cluster without authentication, though it gives no password.
+    forbids_none: Option<&'static str>,
 }
 
 impl AuthVariables {
-    /// Removes them from `environment`. As in the image, an empty variable is unset.
+    /// Removes them from `environment`. An empty password is typically an unset `${PASSWORD}` in a
+    /// Compose file, so it asks for authentication unless [`ALLOW_NONE`] says yes.
     pub(super) fn take(environment: &mut BTreeMap<String, String>) -> Self {
+        let empty = [
+            (PASSWORD, "the empty ETCD_ROOT_PASSWORD"),
+            (PASSWORD_FILE, "the empty ETCD_ROOT_PASSWORD_FILE"),
+        ]
+        .into_iter()
+        .find(|(name, _)| environment.get(*name).is_some_and(String::is_empty));
         let mut take = |name: &str| environment.remove(name).filter(|value| !value.is_empty());
         Self {
             password: take(PASSWORD),
             password_file: take(PASSWORD_FILE),
-            forbids_none: take(ALLOW_NONE).is_some_and(|value| !is_yes(&value)),
+            forbids_none: match take(ALLOW_NONE) {
+                Some(value) => (!is_yes(&value)).then_some(ALLOW_NONE),
+                None => empty.map(|(_, text)| text),
+            },
         }
     }
 
@@ -60,8 +71,8 @@ impl AuthVariables {
             }
             (None, Some(password)) => (PASSWORD, password),
             (None, None) => {
-                let requirement = AuthRequirement { variable: ALLOW_NONE, root_hash: None };
-                return Ok(self.forbids_none.then_some(requirement));
+                let required_by = |variable| AuthRequirement { variable, root_hash: None };
+                return Ok(self.forbids_none.map(required_by));
             }
         };
         let chars_min = usize::from(auth.password_chars_min).max(1);

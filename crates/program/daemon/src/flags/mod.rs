@@ -25,6 +25,7 @@ mod post_quantum;
 mod settings;
 pub mod table;
 mod tls;
+mod unknown;
 mod unused;
 mod upkeep;
 
@@ -158,7 +159,8 @@ pub fn read(
     if given.version {
         return Ok(Action::Version(draft.reported_version));
     }
-    draft.auth.requirement = image.requirement(&draft.auth)?;
+    let of_image = image.requirement(&draft.auth)?;
+    draft.require_auth(of_image);
     draft.finish(otel).map(|settings| Action::Serve(Box::new(settings)))
 }
 
@@ -222,6 +224,14 @@ fn apply_file(
         "config-file" => path.to_str(),
         _ => file.settings.get(flag).map(|setting| &*setting.value),
     };
+    for config_file::UnknownKey { key: name, value, text, .. } in
+        file.unknown.iter().filter(|it| it.may_mean_flag)
+    {
+        let key = unknown::Unknown { name, value, text, suggested: unknown::closest_flag(name) };
+        let stake =
+            |flag: &Flag, value: &str| Protects::of_value(flag.name, value, in_force(flag.name));
+        draft.check_unknown(&key, in_force, stake)?;
+    }
     for (name, value) in environment {
         if !value.is_empty() && table::flags().all(|flag| variable(flag.name) != *name) {
             unknown_variable(draft, (name, value), in_force)?;
@@ -252,12 +262,21 @@ fn unknown_variable<'v>(
     (name, value): (&str, &str),
     in_force: impl Fn(&str) -> Option<&'v str>,
 ) -> Result<(), String> {
-    let (loss, hint) = images::stake(name, value, &in_force).unwrap_or_else(|| {
-        // Bitnami's image writes the variables with `CFG_` into a configuration file.
-        let wrong = name.trim_start_matches("ETCD_").trim_start_matches("CFG_");
-        (Protects::of_unknown_variable(wrong, value, in_force), table::suggestion(name, variable))
-    });
-    draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
+    let text = |hint: String| format!("{}: no such setting{hint}", secrets::name_only(name));
+    if let Some((loss, hint)) = images::stake(name, value, &in_force) {
+        return draft.unused(loss, text(hint));
+    }
+    let suggested = unknown::flag_of_variable(name);
+    let text =
+        text(suggested.map_or_default(|it| format!("; did you mean {}?", variable(it.name))));
+    let name = unknown::without_prefix(name);
+    let stake = |flag: &Flag, value: &str| Protects::of_meant_flag(flag, value, &in_force);
+    draft.check_unknown(
+        &unknown::Unknown { name, value, text: &text, suggested },
+        &in_force,
+        stake,
+    )?;
+    draft.unused(Protects::of_unknown_variable(name, value, in_force), text)
 }
 
 fn apply_given(

@@ -95,7 +95,7 @@ impl EtcdSettings {
         if let Some((_, text)) = file.unused.iter().find(|(loss, _)| *loss != Protects::Nothing) {
             return Err(format!("{text}: correct or remove it"));
         }
-        for (key, value, text) in &file.unknown {
+        for config_file::UnknownKey { key, value, text, .. } in &file.unknown {
             unknown(key, value, text)?;
         }
         let mut settings = Self::default();

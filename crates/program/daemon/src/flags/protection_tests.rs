@@ -145,7 +145,11 @@ fn variables_of_images_require_authentication() {
     assert_eq!(required("ETCD_ROOT_PASSWORD_FILE", path), Ok(Some(true)));
     assert!(required("ETCD_ROOT_PASSWORD_FILE", "/absent").is_err());
     assert_eq!(required("ETCD_ROOT_PASSWORD", "secret"), Ok(Some(true)));
-    assert_eq!(required("ETCD_ROOT_PASSWORD", ""), Ok(None));
+    for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
+        assert_eq!(required(name, ""), Ok(Some(false)));
+        let allowed = asked("", &[(name, ""), ("ALLOW_NONE_AUTHENTICATION", "yes")]);
+        assert!(matches!(allowed, Ok(Action::Serve(it)) if it.server.auth.requirement.is_none()));
+    }
     let long = "x".repeat(73);
     assert!(required("ETCD_ROOT_PASSWORD", &long).unwrap_err().contains("at most 72"));
     assert_eq!(required("ALLOW_NONE_AUTHENTICATION", "no"), Ok(Some(false)));
@@ -168,4 +172,60 @@ fn other_protecting_variables_of_images_are_refused() {
     }
     let line = clients("https://127.0.0.1:1", &format!("{PAIR} --trusted-ca-file ca"));
     asked(&line, &[("ETCD_CA_FILE", "ca"), ("ETCD_START_FROM_SNAPSHOT", "no")]).unwrap();
+}
+
+#[test]
+fn unknown_variable_that_asks_for_a_protection_is_refused_unless_it_is_in_force() {
+    let tls = clients("https://127.0.0.1:1", PAIR);
+    let mtls = format!("{tls} --trusted-ca-file ca --client-cert-auth");
+    for (name, value, without, with) in [
+        ("ETCD_TRUSTED_CA", "ca", &*tls, &*mtls),
+        ("ETCD_CLIENT_CERT_AUTH_ENABLED", "true", &tls, &mtls),
+        ("ETCD_REQUIRE_MTLS", "yes", &tls, &mtls),
+        ("ETCD_TLS_ENABLED", "1", "", &tls),
+        ("ETCD_AUTH_ENABLED", "true", &mtls, &format!("{mtls} --initial-auth")),
+    ] {
+        let problem = asked(without, &[(name, value)]).unwrap_err();
+        assert!(problem.contains("would not be in force"), "{problem}");
+        asked(with, &[(name, value)]).unwrap();
+    }
+    asked("", &[("ETCD_AUTH_ENABLED", "false"), ("ETCD_ENABLE_TLS", "no")]).unwrap();
+}
+
+#[test]
+fn unknown_key_that_asks_for_a_protection_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("etcd.yaml");
+    let start = |line: &str| {
+        std::fs::write(&path, format!("data-dir: {}\n{line}", home.path().display())).unwrap();
+        asked(&format!("--config-file {}", path.display()), &[])
+    };
+    for line in [
+        "enable-auth: true",
+        "auth: {enabled: true}",
+        "useTLS: on",
+        "trusted-ca: ca",
+        "client-transport: {a: b}",
+    ] {
+        assert!(start(line).unwrap_err().contains("would not be in force"), "{line}");
+    }
+    start("enable-auth: false\nauthor: true").unwrap();
+    // An existing member's state decides.
+    std::fs::write(home.path().join("identity"), "").unwrap();
+    let existing = start("enable-auth: true");
+    assert!(matches!(existing, Ok(Action::Serve(it)) if it.server.auth.requirement.is_some()));
+}
+
+#[test]
+fn variables_of_services_images_and_clients_do_not_stop_a_start() {
+    let names = "PORT PORT_2379_TCP PORT_2379_TCP_ADDR SERVICE_HOST SERVICE_PORT_CLIENT \
+                 CLIENT_SERVICE_HOST CLIENT_PORT BACKUP_PORT BASE_DIR BIN_DIR CONF_DIR TMP_DIR \
+                 VOLUME_DIR SNAPSHOTS_DIR DAEMON_USER ON_K8S CLUSTER_DOMAIN DISABLE_PRESTOP \
+                 EXTRA_AUTH_FLAGS INIT_SNAPSHOTS_DIR NEW_MEMBERS_ENV_FILE UNSUPPORTED_ARCH VERSION_TAG \
+                 SSL_DIR INITIAL_CLUSTER_SIZE DISCOVERY_URL ENDPOINTS HOST HOSTS URL USER USERNAME \
+                 PASSWORD AUTH CERT CERTS KEY CACERT CAFILE CA_CERT CA_CERT_FILE CLIENT_CERT \
+                 CLIENT_KEY CLIENT_CA CLIENT_URL TLS_CERT_FILE TLS_KEY_FILE PEER_CERT \
+                 INITIAL_NODES";
+    let is_refused = |name: &&str| asked("", &[(&format!("ETCD_{name}"), "x")]).is_err();
+    assert_eq!(names.split(' ').filter(is_refused).collect::<Vec<_>>(), [""; 0]);
 }

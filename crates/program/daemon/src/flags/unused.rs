@@ -16,7 +16,7 @@ use super::{
 
 /// The letters from which a name may have one typo, and two. A shorter name is too often that
 /// close to an unrelated word.
-const TYPO_CHARS_MIN: [usize; 2] = [8, 15];
+pub(super) const TYPO_CHARS_MIN: [usize; 2] = [8, 15];
 
 /// The flags of a port's own certificate and key. Any pair gives the port the same protection.
 const KEY_PAIR_FLAGS: [&str; 4] = ["cert-file", "key-file", "peer-cert-file", "peer-key-file"];
@@ -44,18 +44,26 @@ impl Protects {
         value: &str,
         in_force: impl Fn(&str) -> Option<&'v str>,
     ) -> Self {
+        let flags = table::flags().map(|it| (it.name, Self::of_meant_flag(it, value, &in_force)));
+        let keys = keys::protecting().filter(|(key, _)| table::find(key).is_none());
+        Self::of_similar(wrong, flags.chain(keys).chain(PASSWORD_NAMES))
+    }
+
+    /// The loss if an unknown variable with `value` was meant for `flag`.
+    pub(super) fn of_meant_flag<'v>(
+        flag: &Flag,
+        value: &str,
+        in_force: impl Fn(&str) -> Option<&'v str>,
+    ) -> Self {
         let is_set = |name: &str| {
             table::find(name)
                 .zip(in_force(name))
                 .is_some_and(|(it, value)| !changes_nothing(it, value, None))
         };
-        let stake = |flag: &Flag| match flag.prerequisites {
+        match flag.prerequisites {
             Some(any) if !any.iter().any(|name| is_set(name)) => Self::Nothing,
             Some(_) | None => Self::of_variable(flag, value, in_force(flag.name)),
-        };
-        let flags = table::flags().map(|flag| (flag.name, stake(flag)));
-        let keys = keys::protecting().filter(|(key, _)| table::find(key).is_none());
-        Self::of_similar(wrong, flags.chain(keys).chain(PASSWORD_NAMES))
+        }
     }
 
     /// The stake of the unknown name `wrong`: that of the setting that it resembles.

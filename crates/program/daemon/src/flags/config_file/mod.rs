@@ -9,7 +9,7 @@ mod yaml;
 
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 
-use quorate_cli_common::flags::{secrets, suggestion, values};
+use quorate_cli_common::flags::{closest, secrets, suggestion, values};
 
 use super::table::{self, Flag, Kind, Protects};
 use keys::Meaning;
@@ -34,8 +34,20 @@ pub(super) struct File {
     pub(super) settings: BTreeMap<&'static str, Setting>,
     /// The ignored keys, each with the reason.
     pub(super) unused: Vec<(Protects, String)>,
-    /// Those of them that are unknown and have a value: the key, its text, and the reason.
-    pub(super) unknown: Vec<(String, String, String)>,
+    /// Those of them that are unknown and have a value.
+    pub(super) unknown: Vec<UnknownKey>,
+}
+
+/// An unknown key that has a value.
+#[derive(Debug)]
+pub(super) struct UnknownKey {
+    pub(super) key: String,
+    /// Empty for a block or a list.
+    pub(super) value: String,
+    /// The warning about it.
+    pub(super) text: String,
+    /// Whether it may be meant for any flag. Within a block, the block decides what is at stake.
+    pub(super) may_mean_flag: bool,
 }
 
 impl File {
@@ -208,10 +220,18 @@ impl<'n> Walk<'n> {
         };
         let Some(flag) = flag else {
             let hint = suggestion(&key, keys::of_block(block));
-            let loss = loss_of_unknown(block, entry, siblings);
+            let mut loss = loss_of_unknown(block, entry, siblings);
             let text = format!("{place}: no such setting{hint}");
             if !node.is_zero() && !node.is_anchored {
-                self.file.unknown.push((key, scalar(entry).unwrap_or_default(), text.clone()));
+                if closest(&key, keys::of_block(block)).is_some_and(|it| keys::is_tls(&it)) {
+                    loss = Protects::Access;
+                }
+                self.file.unknown.push(UnknownKey {
+                    key,
+                    value: scalar(entry).unwrap_or_default(),
+                    text: text.clone(),
+                    may_mean_flag: block.is_empty() && !repeats_ca(entry, siblings),
+                });
             }
             self.note(loss, text);
             return Ok(());
@@ -366,12 +386,15 @@ fn scalar(entry: &Entry) -> Option<String> {
     }
 }
 
+/// Files from before etcd 3.4 often name the CA under both keys.
+fn repeats_ca(entry: &Entry, siblings: &[Entry]) -> bool {
+    &*entry.key == "ca-file"
+        && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && scalar(it) == scalar(entry))
+}
+
 fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Protects {
-    // Files from before etcd 3.4 often name the CA under both keys.
-    let repeats_ca = &*entry.key == "ca-file"
-        && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && scalar(it) == scalar(entry));
     match block {
-        _ if repeats_ca => Protects::Nothing,
+        _ if repeats_ca(entry, siblings) => Protects::Nothing,
         _ if entry.node.is_zero() => loss_of_entry(entry),
         "" => loss_of_entry(entry),
         "socket-options" => Protects::of_name(&entry.key),
