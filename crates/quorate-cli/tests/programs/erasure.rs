@@ -39,6 +39,8 @@ fn defrag_erases_a_deleted_value_of_a_running_and_of_a_stopped_member() {
     assert!(member.end(Signal::TERM).success());
     let offline = quorate().arg("defrag").arg("--data-dir").arg(&data_dir).output().unwrap();
     assert!(offline.status.success(), "{offline:?}");
+    assert!(offline.stdout.is_empty());
+    assert!(String::from_utf8_lossy(&offline.stderr).contains("up to revision 5."), "{offline:?}");
     assert!(!holds_secret(&data_dir));
     let _member = Program::server(home.path(), "m", port, "--data-dir=m");
     ctl_at_last(&endpoint, &["put", "later", "1"]);

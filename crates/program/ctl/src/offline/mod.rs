@@ -196,8 +196,19 @@ pub fn grammars() -> Vec<clap::Command> {
 
 fn defrag(data_dir: &Path) -> anyhow::Result<()> {
     let member = open_by(StoppedMember::open, data_dir)?;
+    let compacted = member.applied_state().compact_revision();
     let (before_bytes, after_bytes) = stages::follow(|meter| member.defragment(meter))?;
     tracing::info!(path = %data_dir.display(), before_bytes, after_bytes, "finished defragmenting directory");
+    // A stopped member cannot know of a later compaction, so the operator must compare.
+    let erased = if compacted > 0 {
+        format!("Erased the values that were deleted or overwritten up to revision {compacted}.")
+    } else {
+        "Erased no deleted value: this member has seen no compaction.".to_owned()
+    };
+    output::complain(format_args!(
+        "{erased} If the cluster was compacted since the member stopped, start the member and run \
+         `quorate ctl defrag` on it."
+    ));
     Ok(())
 }
 
