@@ -78,6 +78,9 @@ mod tests {
         for url in hosts.map(|it| format!("http://{it}")).into_iter().chain([String::new()]) {
             assert!(check(&url).unwrap_err().contains("has the form"), "{url}");
         }
+        for url in ["unix://", "unix://peer\n.sock"] {
+            assert!(check(url).unwrap_err().contains("has the form"), "{url}");
+        }
         for url in ["https://LocalHost:2380", "http://127.0.0.1:2379", "http://s:2380"] {
             assert!(check(url).unwrap_err().contains("already uses"), "{url}");
         }

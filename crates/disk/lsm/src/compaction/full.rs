@@ -74,3 +74,41 @@ impl FullCompaction {
         Some(Work::Rewrite(BOTTOM, nth..nth + 1))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_vfs::{MemoryVfs, Vfs};
+
+    use super::*;
+    use crate::{
+        LsmConfig,
+        directory::Directory,
+        keys::Span,
+        table::writer::{Purpose, RunWriter},
+        tree::Trees,
+    };
+
+    #[test]
+    fn sweep_ends_although_the_level_fills_again_behind_it() {
+        let vfs = Arc::new(MemoryVfs::new());
+        vfs.create_dir_all("/lsm".as_ref()).unwrap();
+        let directory = Directory::new(vfs, "/lsm".as_ref(), LsmConfig::tiny()).unwrap();
+        let mut tree = Tree::default();
+        for key in [b"a", b"z"] {
+            let mut writer = RunWriter::new(&directory, "t", 0, Purpose::Flush);
+            writer.add(key, Some(b"value")).unwrap();
+            tree.add(RunPosition::level(1), writer.finish(Span::ALL).unwrap());
+        }
+        // No step is carried out, so the level keeps both files.
+        let files = FileSet::new(&directory, Trees::from([("t".into(), tree.clone())]));
+        let mut full = FullCompaction::begin(directory.next_number());
+        for expected in 0..2 {
+            let (table, work) = full.next(&files).unwrap();
+            assert!(matches!(work, Work::PushDown(1, nth) if nth == expected));
+            full.advance(&table, &Step::plan(&tree, &work, &directory.config).unwrap());
+        }
+        assert!(full.next(&files).is_none());
+    }
+}

@@ -106,6 +106,24 @@ fn defrag_of_a_follower_waits_for_a_compaction_that_it_has_not_applied() {
 }
 
 #[test]
+fn defrag_of_a_follower_begins_again_after_a_compaction_that_arrives_late() {
+    for config in [ServerConfig::default(), at_level(3)] {
+        let (mut cluster, leader) = with_secrets(3, config);
+        let follower = (leader + 1) % 3;
+        cluster.cut.insert(follower);
+        forget(&mut cluster, leader);
+        let handle = cluster.handle(follower);
+        let reconnect_after_one_pass = |cluster: &mut Cluster| {
+            if handle.0.defragments.answered.lock().0 > 0 {
+                cluster.cut.clear();
+            }
+        };
+        cluster.wait_while(handle.defragment(), reconnect_after_one_pass).unwrap();
+        assert_eq!(holders(cluster.disk(follower)), [] as [PathBuf; 0]);
+    }
+}
+
+#[test]
 fn defrag_of_the_leader_waits_for_a_follower_that_is_behind() {
     let (mut cluster, leader) = with_secrets(3, ServerConfig::default());
     cluster.cut.insert((leader + 1) % 3);

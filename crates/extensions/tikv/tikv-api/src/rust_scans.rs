@@ -294,6 +294,11 @@ mod tests {
     }
 
     #[test]
+    fn stale_route_is_tried_again_and_a_refusal_is_not() {
+        assert!(is_routing(&stale("moved")) && !is_routing(&refused("too much")));
+    }
+
+    #[test]
     fn client_that_ignores_region_errors_gets_each_as_a_status() {
         for (error, code, is_retried) in [
             (*refused(PERMISSION_DENIED), Code::PermissionDenied, false),

@@ -85,6 +85,15 @@ mod tests {
     }
 
     #[test]
+    fn region_resumes_only_its_own_present_end() {
+        let mut ends = FormerEnds::default();
+        ends.keep(&region(2, 4, "a", "m"), 3);
+        assert_eq!(ends.resume(&region(2, 6, "a", "z")), 6);
+        assert_eq!(ends.resume(&region(3, 6, "a", "m")), 6);
+        assert_eq!(ends.resume(&region(2, 6, "f", "m")), 3);
+    }
+
+    #[test]
     fn oldest_former_end_is_forgotten() {
         let mut ends = FormerEnds::default();
         (0..=FORMER_ENDS_MAX as u64).for_each(|id| ends.keep(&region(id, 1, "a", "b"), 1));

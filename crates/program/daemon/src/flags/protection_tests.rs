@@ -104,6 +104,11 @@ fn restrictions_of_tls_need_tls() {
         "--tls-require-post-quantum",
     ] {
         assert!(problem(flag).contains("no URL is https"), "{flag}");
+        // An advertised URL is neither served nor dialled.
+        assert!(
+            problem(&clients("http://127.0.0.1:1", flag)).contains("no URL is https"),
+            "{flag}"
+        );
         settings(&clients("https://127.0.0.1:1", &format!("--auto-tls {flag}")));
     }
     // As in etcd's sample file.

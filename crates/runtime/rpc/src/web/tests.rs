@@ -121,3 +121,18 @@ fn only_listed_origins_may_read_a_response() {
     let lists = [&[][..], &["http://c"], &["http://b"], &["*"]];
     assert_eq!(lists.map(allowed), ["", "", "http://b", "*"]);
 }
+
+#[test]
+fn list_of_hosts_binds_programs_too_except_on_the_port_for_metrics() {
+    let access = access(&["*"], &["listed"]);
+    assert_eq!(status(&access, "listed:1", &[]), 200);
+    assert_eq!(status(&access, "other:1", &[]), 421);
+    let metrics = ClientInfo::plain(ListenerRole::Metrics, None);
+    assert_eq!(status_at(&access, &metrics, "other:1", &[]), 200);
+}
+
+#[test]
+fn origin_or_browser_alone_marks_a_page() {
+    let signs = ["origin: http://b", BROWSER, "user-agent: curl/8"];
+    assert_eq!(signs.map(|it| is_from_page(&request("a", &[it]).headers)), [true, true, false]);
+}

@@ -80,3 +80,46 @@ fn an_erasure_without_room_fails_and_leaves_the_log_usable() {
     erase(&mut wal).unwrap();
     assert!(!holds_secret(&vfs));
 }
+
+#[test]
+fn a_crash_after_an_erasure_has_begun_keeps_the_batch_that_was_unsynced() {
+    let vfs = MemoryVfs::new();
+    let (mut wal, _) = open(&vfs).unwrap();
+    let entries = vec![entry(1, 7, 100)];
+    append(&mut wal, &[save(0, 1, entries.clone())]).unwrap();
+    wal.begin_erasure().unwrap();
+    let (_, groups) = open(&vfs.crashed_copy(CrashStyle::LoseAll, 0)).unwrap();
+    assert_eq!(groups[&GroupId(0)].entries, entries);
+}
+
+#[test]
+fn an_erasure_does_not_revive_a_log_whose_write_has_failed() {
+    let vfs = MemoryVfs::new();
+    let (mut wal, _) = with_secrets(&vfs);
+    wal.begin_erasure().unwrap();
+    vfs.set_faults(Faults { fail_write: Some(0), ..Faults::default() });
+    append(&mut wal, &[save(2, 1, vec![entry(1, 7, 100)])]).unwrap_err();
+    vfs.set_faults(Faults::default());
+    let calls = vfs.counts().total;
+    assert!(wal.continue_erasure().is_err() && wal.begin_erasure().is_err());
+    assert_eq!(vfs.counts().total, calls);
+}
+
+#[test]
+fn an_erasure_that_ran_out_of_room_copies_the_rest_later() {
+    let vfs = MemoryVfs::new();
+    let (mut wal, expected) = with_secrets(&vfs);
+    wal.begin_erasure().unwrap();
+    let failure = (0..100).find_map(|_| {
+        let used_bytes: u64 = vfs.files().iter().map(|(_, bytes)| bytes).sum();
+        // The file of marks may grow, but no segment fits.
+        let capacity_bytes = Some(used_bytes + SEGMENT_BYTES_MIN / 2);
+        vfs.set_faults(Faults { capacity_bytes, ..Faults::default() });
+        wal.continue_erasure().err()
+    });
+    assert!(matches!(failure, Some(LogError::Full { .. })), "{failure:?}");
+    vfs.set_faults(Faults::default());
+    assert!((0..100).any(|_| wal.continue_erasure().unwrap()), "the erasure does not end");
+    assert!(!holds_secret(&vfs));
+    read_back(&mut wal, &expected).unwrap();
+}

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_tikv_proto::{
-    PERMISSION_DENIED,
-    kvrpcpb::{RawPutRequest, RawPutResponse, RawScanRequest, RawScanResponse},
+    PERMISSION_DENIED, errorpb,
+    kvrpcpb::{
+        ApiVersion, Context, RawPutRequest, RawPutResponse, RawScanRequest, RawScanResponse,
+    },
 };
 use quorate_tikv_store::RegionOrder;
 use quorate_tikv_txn::{KvMethod, memcomparable};
@@ -169,5 +171,92 @@ fn forwarded_scan_beyond_its_size_is_an_error() {
         assert!(is_refused().await, "from one region");
         assert!(client.split(&key("c15")).await);
         assert!(is_refused().await, "from two");
+    });
+}
+
+/// The keys that the store of `route` fetches after its region has answered that it is merging.
+async fn forwarded(
+    client: &Client,
+    (region, store): &Location,
+    mut request: RawScanRequest,
+) -> Result<String, String> {
+    let Context { api_version, cluster_id, .. } = request.context.unwrap_or_default();
+    request.context = Some(Context { api_version, cluster_id, ..context_of(region) });
+    let error = errorpb::Error {
+        proposal_in_merging_mode: Some(errorpb::ProposalInMergingMode::default()),
+        ..Default::default()
+    };
+    let response = RawScanResponse { kvs: Vec::new(), region_error: Some(error.into()) };
+    let tikv = client.cluster.tikv(*store).unwrap();
+    let scan = RustScan { store: &tikv, request: &request, account: None };
+    let response = scan.amend(IgnoresRegionErrors, response).await;
+    let keys = response.kvs.iter().flat_map(|pair| pair.key.clone()).map(char::from).collect();
+    response.region_error.map_or(Ok(keys), |error| Err(error.message))
+}
+
+#[test]
+fn scan_for_another_cluster_is_not_forwarded() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let [route, _] = filled(client).await;
+        let scan = async |cluster_id| {
+            let context = Some(Context { cluster_id, ..Default::default() });
+            forwarded(client, &route, RawScanRequest { context, ..range("a", "z", 9) }).await
+        };
+        let own = cluster.tikv(route.1).unwrap().agent.cluster_id();
+        assert_eq!(scan(own).await.unwrap(), "bh");
+        assert!(scan(own ^ 2).await.unwrap_err().contains("connect again"));
+    });
+}
+
+#[test]
+fn forwarded_scan_keeps_its_limit_and_the_end_that_the_client_knows() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let [route, (source, _)] = filled(client).await;
+        put(client, "i", &key("v")).await;
+        assert!(client.split(&key("f")).await);
+        assert_eq!(forwarded(client, &route, range("a", "z", 2)).await.unwrap(), "bh");
+        while !client.order(&key("h"), RegionOrder::Absorb(source.id)).await {
+            client.back_off(1).await;
+        }
+        while client.look_up(&key("p")).await.0.id == source.id {
+            client.back_off(1).await;
+        }
+        assert_eq!(forwarded(client, &route, range("z", "a", 9)).await.unwrap(), "ihb");
+    });
+}
+
+#[test]
+fn forwarded_scan_of_api_v2_translates_the_bounds_of_regions() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let name = |last: &str| format!("r\0\0\0key-{last}");
+        let api_version = ApiVersion::V2.into();
+        for key in ["b", "d", "h", "q"].map(|last| key(&name(last))) {
+            let request = |context: Option<Context>| RawPutRequest {
+                context: context.map(|it| Context { api_version, ..it }),
+                key: key.clone(),
+                value: "v".into(),
+                ..Default::default()
+            };
+            client.send::<_, RawPutResponse>(&key, request).await.unwrap();
+        }
+        let route = client.look_up(&key(&name("b"))).await;
+        assert!(client.split(&key(&name("h"))).await);
+        let context = Some(Context { api_version, ..Default::default() });
+        let request = RawScanRequest { context, ..range(&name("c"), &name("q"), 9) };
+        assert_eq!(forwarded(client, &route, request).await.unwrap(), name("d") + &name("h"));
+    });
+}
+
+#[test]
+fn forwarded_scan_waits_for_a_leader_but_not_for_ever() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let [(region, _), _] = filled(client).await;
+        cluster.crash(STORES[0], None);
+        cluster.crash(STORES[1], None);
+        let route = (region, STORES[2]);
+        let begun_ms = cluster.now_ms();
+        let outcome = cluster.within(60_000, forwarded(client, &route, range("a", "z", 9))).await;
+        assert!(outcome.expect("it does not end").is_err());
+        assert!(cluster.now_ms() - begun_ms >= 1_000);
     });
 }
