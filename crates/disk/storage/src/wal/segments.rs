@@ -285,7 +285,9 @@ impl Segments {
     }
 
     fn create_file(&self, path: &Path, size_bytes: u64) -> Result<Box<dyn VfsFile>, LogError> {
-        let file = self.vfs.open(path, Open::Create).map_err(|e| error::io(path, "create", e))?;
+        // A disk without free inodes is full too.
+        let file =
+            self.vfs.open(path, Open::Create).map_err(|e| error::no_room(path, size_bytes, e))?;
         if let Err(source) = file.allocate(size_bytes) {
             drop(file);
             // Free the partial allocation. A leftover file is harmless.

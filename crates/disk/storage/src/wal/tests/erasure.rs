@@ -68,17 +68,20 @@ fn a_crash_at_any_call_of_an_erasure_loses_nothing_and_a_finished_one_lasts() {
 
 #[test]
 fn an_erasure_without_room_fails_and_leaves_the_log_usable() {
-    let vfs = MemoryVfs::new();
-    let (mut wal, _) = open(&vfs).unwrap();
-    append(&mut wal, &[save(0, 1, vec![entry(1, SECRET, 100)])]).unwrap();
-    append(&mut wal, &[Step::Compacted { group: 0, base: base(1, 1) }]).unwrap();
     let capacity_bytes = Some(2 * SEGMENT_BYTES_MIN - 1);
-    vfs.set_faults(Faults { capacity_bytes, ..Faults::default() });
-    assert!(matches!(erase(&mut wal), Err(LogError::Full { .. })));
-    append(&mut wal, &[save(0, 2, vec![entry(1, 1, 100)])]).unwrap();
-    vfs.set_faults(Faults::default());
-    erase(&mut wal).unwrap();
-    assert!(!holds_secret(&vfs));
+    let no_bytes = Faults { capacity_bytes, ..Faults::default() };
+    for faults in [no_bytes, Faults { no_new_files: true, ..Faults::default() }] {
+        let vfs = MemoryVfs::new();
+        let (mut wal, _) = open(&vfs).unwrap();
+        append(&mut wal, &[save(0, 1, vec![entry(1, SECRET, 100)])]).unwrap();
+        append(&mut wal, &[Step::Compacted { group: 0, base: base(1, 1) }]).unwrap();
+        vfs.set_faults(faults);
+        assert!(matches!(erase(&mut wal), Err(LogError::Full { .. })));
+        append(&mut wal, &[save(0, 2, vec![entry(1, 1, 100)])]).unwrap();
+        vfs.set_faults(Faults::default());
+        erase(&mut wal).unwrap();
+        assert!(!holds_secret(&vfs));
+    }
 }
 
 #[test]
