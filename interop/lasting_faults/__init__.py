@@ -1,4 +1,4 @@
-"""One member of three gets a fault that lasts, while clients write at the other two.
+"""One member of three gets a fault that lasts, while clients write at the other two, and one at all three.
 
 docs/robustness.md describes the method. A row is a fault and the ill member's role. A cell is a row
 at one server, and runs in mount, network and process namespaces of its own.
@@ -51,7 +51,7 @@ def run_cell(programs: Programs, pace_ms: int, row: str, server: str) -> tuple[O
         passed = done.returncode == 0 and outcome is not None and (server == ETCD or not outcome.violations())
         logs = [f"--- {log.name}\n{log.read_text(errors='replace')[-LOG_BYTES_SHOWN:]}\n" for log in sorted(Path(home).glob("*.log"))]
     details = "" if passed else "".join([*logs, done.stderr])
-    summary = f"; pause {outcome.pause_seconds:.2f} s; {outcome.failed} of {outcome.puts} puts failed {outcome.errors or ''}; {outcome.fate()}" if outcome else ""
+    summary = f"; pause {outcome.pause_seconds:.2f} s; {outcome.failed} of {outcome.puts} puts failed {outcome.errors or ''}, {outcome.failed_at_all} with all endpoints; {outcome.fate()}" if outcome else ""
     print(f"{details}{row} at {server}: {time.monotonic() - began:.0f} s{summary}", flush=True)
     return outcome, passed
 

@@ -28,10 +28,17 @@ WRITES_MIN = 10
 PUTS_PER_STEP = 4
 # The ill member counts as serving if it has answered a call that began this shortly before the end.
 LAST_SECONDS = 5
+# A client that stays with the ill member loses a third of its puts. Half of that counts as staying.
+STAYING_SHARE = 1 / 6
 
 
 def acknowledged_since(client: Client, moment: float) -> int:
     return sum(not call.error and call.began >= moment for call in client.puts())
+
+
+def failed_share(client: Client, since: float) -> float:
+    errors = [bool(call.error) for call in client.puts() if call.began >= since]
+    return sum(errors) / max(len(errors), 1)
 
 
 def longest_pause(client: Client, began: float, ended: float) -> float:
@@ -103,6 +110,7 @@ def measure(fault: Fault, role: str) -> Outcome:
     puts = [call for client in clients.healthy for call in client.puts() if call.began >= began]
     waits = [call.ended - call.began for call in puts if not call.error]
     last_answers = {call.kind for call in clients.ill.calls if not call.error and call.began >= ended - LAST_SECONDS}
+    last_shares = [failed_share(client, ended - LAST_SECONDS) for client in [clients.at_all, *clients.healthy]]
     return Outcome(
         writes_go_on=writes_go_on,
         pause_seconds=max(longest_pause(client, began, ended) for client in clients.healthy),
@@ -113,6 +121,8 @@ def measure(fault: Fault, role: str) -> Outcome:
         lost=sorted(lost),
         wrong_answers=sum(call.is_wrong for client in clients.running for call in client.calls),
         healthy_exits=sum(member.exits for member in cluster.healthy),
+        failed_at_all=sum(bool(call.error) for call in clients.at_all.puts() if call.began >= began),
+        keeps_clients=last_shares[0] > STAYING_SHARE and not any(last_shares[1:]),
         exits=exits,
         is_replaced=ill_id not in [member["ID"] for member in listed["members"]],
         leads=leads,

@@ -1,4 +1,4 @@
-"""The clients of one cluster, one for each member, and the record of their calls."""
+"""The clients of one cluster, one for each member and one for all, and the record of their calls."""
 import base64
 import hashlib
 import json
@@ -33,10 +33,10 @@ def digest(value: bytes) -> str:
 class Client:
     """A process of go/paced."""
 
-    def __init__(self, program: Path, member: Member, pace_ms: int, acknowledged: dict[str, str]) -> None:
+    def __init__(self, program: Path, members: list[Member], pace_ms: int, acknowledged: dict[str, str]) -> None:
         self.calls: list[Call] = []
         self.acknowledged = acknowledged
-        line = [str(program), member.client, f"paced/{member.name}/", str(pace_ms)]
+        line = [str(program), ",".join(it.client for it in members), f"paced/{'+'.join(it.name for it in members)}/", str(pace_ms)]
         self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
         self.recorder = threading.Thread(target=self.record, daemon=True)
         self.recorder.start()
@@ -65,9 +65,11 @@ class Clients:
         self.running: list[Client] = []
 
     def start(self) -> None:
-        self.healthy = [Client(self.program, member, self.pace_ms, self.acknowledged) for member in self.cluster.healthy]
-        self.ill = Client(self.program, self.cluster.ill, PUTS_PER_ILL_PUT * self.pace_ms, self.acknowledged)
-        self.running = [*self.healthy, self.ill]
+        self.healthy = [Client(self.program, [member], self.pace_ms, self.acknowledged) for member in self.cluster.healthy]
+        self.ill = Client(self.program, [self.cluster.ill], PUTS_PER_ILL_PUT * self.pace_ms, self.acknowledged)
+        # As kube-apiserver with an external etcd.
+        self.at_all = Client(self.program, self.cluster.members, self.pace_ms, self.acknowledged)
+        self.running = [*self.healthy, self.ill, self.at_all]
 
     def stop(self) -> None:
         """Starts no further call. Those in flight still end, and are recorded."""

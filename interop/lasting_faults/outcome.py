@@ -22,7 +22,10 @@ class Outcome:
     healthy_exits: int
     # This is of all three.
     wrong_answers: int
+    # This is of the client with all endpoints.
+    failed_at_all: int
     # These are of the ill member, at the end of the fault.
+    keeps_clients: bool
     exits: int
     is_replaced: bool
     leads: bool
@@ -35,6 +38,7 @@ class Outcome:
             "writes stop": not self.writes_go_on,
             f"{len(self.lost)} writes lost": bool(self.lost),
             "wrong answers": self.wrong_answers > 0,
+            "keeps its clients": self.keeps_clients,
             "a healthy member exits": self.healthy_exits > 0,
         }
         return [text for text, is_found in found.items() if is_found]
@@ -54,7 +58,7 @@ def median(rounds: list[Outcome], figure: Callable[[Outcome], float | None], for
 def table(outcomes: dict[str, dict[str, list[Outcome]]], servers: list[str]) -> str:
     """Formats the rounds of each row and server. Figures are medians, and every fate is named."""
     both = " / ".join(servers)
-    heads = ["Fault", "Ill member", f"Longest pause, s ({both})", "Failed puts", "Median put, ms", *(f"The ill member of {name}" for name in servers)]
+    heads = ["Fault", "Ill member", f"Longest pause, s ({both})", "Failed puts", "With all endpoints", "Median put, ms", *(f"The ill member of {name}" for name in servers)]
     lines = [heads, ["---"] * len(heads)]
     for row, cells in outcomes.items():
         name, role = row.split("/")
@@ -64,6 +68,7 @@ def table(outcomes: dict[str, dict[str, list[Outcome]]], servers: list[str]) -> 
             role,
             " / ".join(median(it, lambda outcome: outcome.pause_seconds, ".1f") for it in rounds),
             " / ".join(median(it, lambda outcome: outcome.failed, ".0f") for it in rounds),
+            " / ".join(median(it, lambda outcome: outcome.failed_at_all, ".0f") for it in rounds),
             " / ".join(median(it, lambda outcome: outcome.median_seconds and 1000 * outcome.median_seconds, ",.0f") for it in rounds),
             *("; or ".join(dict.fromkeys(outcome.fate() for outcome in it)) or "?" for it in rounds),
         ])

@@ -1,6 +1,6 @@
-// Command paced calls one member with etcd's Go client at a fixed pace, until its input ends.
+// Command paced calls members with etcd's Go client at a fixed pace, until its input ends.
 //
-// usage: paced ENDPOINT PREFIX MILLISECONDS
+// usage: paced ENDPOINT,... PREFIX MILLISECONDS
 //
 // At each tick it puts a new key below PREFIX, whether or not earlier calls have returned. For
 // each line of input, which is a key and the SHA-256 of its value, it makes a linearizable read.
@@ -44,13 +44,13 @@ type call struct {
 
 func main() {
 	if len(os.Args) != 4 {
-		log.Fatal("usage: paced ENDPOINT PREFIX MILLISECONDS")
+		log.Fatal("usage: paced ENDPOINT,... PREFIX MILLISECONDS")
 	}
 	pace, err := strconv.Atoi(os.Args[3])
 	if err != nil || pace <= 0 {
 		log.Fatalf("%q is no positive number of milliseconds", os.Args[3])
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{os.Args[1]}, Logger: zap.NewNop()})
+	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ","), Logger: zap.NewNop()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -71,6 +71,7 @@ dyn_backend! {
     fn raft_term() -> u64;
     fn note_call() -> ();
     fn catching_up() -> Option<String>;
+    fn redirects() -> bool;
     fn read_refusal() -> Option<ServerError>;
     fn receives_snapshot() -> bool;
     fn status() -> Status;

@@ -124,6 +124,10 @@ impl Service for Front {
         call::start(self, call, common_name, true)
     }
 
+    fn redirects(&self) -> bool {
+        self.backend.redirects()
+    }
+
     fn http(
         self: Arc<Self>,
         _: Arc<ClientConnection>,

@@ -8,6 +8,10 @@ use quorate_calls::{Audit, MethodSpec, Rules, Witness, rules};
 /// The response header by which a signing proxy marks the answer of a single member.
 pub const UNCONFIRMED_HEADER: &str = "quorate-unconfirmed";
 
+/// The request header of a client that repeats a call at another endpoint when it is refused. A
+/// refusal has it too if the member would have tried to serve another client.
+pub const FAILS_OVER_HEADER: &str = "quorate-fails-over";
+
 /// A signing client's refusal of a login or a token.
 pub const NO_LOGINS: &str =
     "a signing client acts as the user of its --signing-key-file: connect without a user or token";
@@ -223,6 +227,20 @@ impl Method {
     #[inline]
     pub fn is_probe(self) -> bool {
         matches!(self, Self::HealthCheck | Self::HealthList | Self::HealthWatch)
+    }
+
+    /// Whether a member that cannot serve sends it to the others. Probes and the operator's calls
+    /// are about the member that they reach.
+    pub fn is_redirected(self) -> bool {
+        matches!(
+            self.names().0,
+            "etcdserverpb.KV"
+                | "etcdserverpb.Watch"
+                | "etcdserverpb.Lease"
+                | "etcdserverpb.Auth"
+                | "v3lockpb.Lock"
+                | "v3electionpb.Election"
+        )
     }
 
     /// Whether it is answered while a restore keeps clients out. These are the calls with which an

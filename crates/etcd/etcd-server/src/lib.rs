@@ -30,6 +30,7 @@
 //! | `upgrade`, `new_cluster` | the feature level |
 //! | `unfinished_restore` | keeps clients out until a restored cluster has a majority |
 //! | `peer_calls` | serves calls between members |
+//! | `redirect` | when a member that cannot serve sends its clients to the others |
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
 //! | `room` | full disks: which member pauses, and when the cluster refuses growth |
 //! | `initial_auth` | turns authentication on before the first client is served |
@@ -60,6 +61,7 @@ mod metrics;
 mod new_cluster;
 mod peer_calls;
 mod readiness;
+mod redirect;
 mod repair;
 mod room;
 mod serve;

@@ -1,5 +1,7 @@
 //! Opens the client port of a member.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use quorate_etcd_api::serve::{Running, ServeConfig, ServeError, serve};
 
 use crate::handle::Handle;
@@ -10,5 +12,6 @@ use crate::handle::Handle;
 /// # Errors
 /// [`ServeError::Listen`] names the address that failed; nothing is left open then.
 pub fn serve_clients(handle: Handle, config: &ServeConfig) -> Result<Running, ServeError> {
+    handle.0.redirect.has_port.store(true, Relaxed);
     serve(handle, config)
 }

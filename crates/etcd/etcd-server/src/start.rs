@@ -465,6 +465,8 @@ fn share(
         lease_holdings: lessor.holdings(),
         lessor: Mutex::new(lessor),
         readiness,
+        redirect: crate::shared::redirect::Redirect::default(),
+        grows_into_reserve: false.into(),
         bootstrap: Mutex::default(),
         joined_levels: Mutex::default(),
         account,

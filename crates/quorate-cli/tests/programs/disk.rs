@@ -58,6 +58,11 @@ fn one_full_member_of_three_pauses_and_catches_up_after_a_restart() {
     let c = start(members[2], 1 << 60);
     wait_logged(&home.path().join("c.log"), "member-paused");
     ctl_at_last(&sound, &["put", "meanwhile", "value"]);
+    wait_logged(&home.path().join("c.log"), "clients are redirected to the other members");
+    ctl(&format!("{full},{sound}"), &["put", "redirected", "value"]).unwrap();
+    // Its other endpoint has no listener.
+    let alone = ctl(&format!("{full},127.0.0.1:{}", free_ports()), &["put", "refused", "value"]);
+    assert!(alone.unwrap_err().contains("its disk is full"));
     c.end(Signal::KILL);
 
     let _c = start(members[2], 1);

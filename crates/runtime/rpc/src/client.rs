@@ -2,7 +2,10 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use tokio::sync::watch;
@@ -70,6 +73,8 @@ pub struct ClientConnection {
     pub(crate) lending: Option<Lending>,
     /// The signal that stops its port, if it has one.
     pub(crate) stop: OnceLock<watch::Receiver<bool>>,
+    /// A service has asked for its orderly end.
+    pub(crate) is_dismissed: AtomicBool,
 }
 
 impl ClientConnection {
@@ -81,6 +86,12 @@ impl ClientConnection {
     /// The claimant of a call that has no principal of its own.
     pub fn claimant(&self) -> Claimant {
         Claimant { connection: self.id, principal: self.principal() }
+    }
+
+    /// Sends GOAWAY, at the latest along with the next response. Open calls go on. See
+    /// [`Service::redirects`](crate::Service::redirects).
+    pub fn dismiss(&self) {
+        self.is_dismissed.store(true, Relaxed);
     }
 
     /// Whether its port is stopping. A call that is dropped then was not given up by its client,

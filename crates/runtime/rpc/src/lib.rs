@@ -73,6 +73,7 @@ mod body;
 mod client;
 pub mod grpc;
 pub mod metrics;
+mod redirect;
 pub mod sampling;
 pub mod server;
 mod service;

@@ -49,6 +49,13 @@ pub trait Service: fmt::Debug + Send + Sync + 'static {
     /// must first hold to the limit of connections.
     fn identify(&self, _headers: &HeaderMap) {}
 
+    /// Whether gRPC clients should prefer their other endpoints. New HTTP/2 connections, of any
+    /// service, are then answered late, so a [dismissed](ClientConnection::dismiss) client returns
+    /// last.
+    fn redirects(&self) -> bool {
+        false
+    }
+
     /// Whether a request for this HTTP path may wait without end, so that a shutdown does not wait
     /// for it. For gRPC see [`MethodSpec::blocking`].
     fn is_blocking_http(&self, _path: &str) -> bool {

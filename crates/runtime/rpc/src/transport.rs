@@ -15,6 +15,7 @@ use crate::{
     activity::{ClientActivity, RefusalLogLimit},
     admission::{Claimant, ConnectionOwner, Division, FairSemaphore, Load, MemoryBudget, Permit},
     metrics::TransportMetrics,
+    redirect::RefusedCalls,
     spread::Lending,
     trace::Tracer,
 };
@@ -96,6 +97,7 @@ pub struct ClientTransport {
     pub(crate) reporting: CallReporting,
     pub(crate) metrics: TransportMetrics,
     pub(crate) refusal_lines: Mutex<RefusalLogLimit>,
+    pub(crate) refused_calls: Mutex<RefusedCalls>,
     division: Division,
     memory: Arc<MemoryBudget>,
     partial_bytes: FairSemaphore,
@@ -124,6 +126,7 @@ impl ClientTransport {
             reporting,
             metrics,
             refusal_lines: Mutex::default(),
+            refused_calls: Mutex::default(),
             memory: MemoryBudget::divided_by(division.clone(), limits.client_bytes_max),
             partial_bytes: FairSemaphore::new(limits.partial_bytes_max, 0, &division),
             division,
@@ -158,8 +161,17 @@ impl ClientTransport {
         let account = self.memory.open_for(id, Arc::clone(&owner));
         let transport = Arc::clone(self);
         let activity = Arc::new(ClientActivity::new(id, &info));
-        let stop = OnceLock::new();
-        Arc::new(ClientConnection { id, owner, info, account, activity, transport, lending, stop })
+        Arc::new(ClientConnection {
+            id,
+            owner,
+            info,
+            account,
+            activity,
+            transport,
+            lending,
+            stop: OnceLock::new(),
+            is_dismissed: false.into(),
+        })
     }
 
     /// Whether the cluster is divided between tenants.

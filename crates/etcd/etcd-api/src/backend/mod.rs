@@ -66,6 +66,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Whether clients should go to the other members, since this one cannot serve and one of them
+    /// may. Cheap: called for every request.
+    fn redirects(&self) -> bool {
+        false
+    }
+
     /// The error for every read, if this member's state is known not to be its cluster's.
     fn read_refusal(&self) -> Option<ServerError> {
         None

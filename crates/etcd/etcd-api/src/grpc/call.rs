@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 use super::{
     huge_range,
     leader::{self, LeaderGuard},
+    redirect::redirect,
     reply::{self, stream},
     sampled,
     segments::{PushEtcd, framed, framed_get, framed_put, framed_txn},
@@ -126,6 +127,9 @@ fn answer(
     }
     // A block uses its captures in place, where an `async fn` keeps two copies of each argument.
     Box::pin(async move {
+        if is_direct && front.backend.redirects() {
+            Box::pin(redirect(&front, method, &mut call)).await?;
+        }
         if !method.is_probe()
             && let Err(error) = front.ready().await
         {

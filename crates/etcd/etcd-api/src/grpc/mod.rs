@@ -6,6 +6,7 @@ pub(crate) mod call;
 mod huge_range;
 pub mod in_process;
 pub(crate) mod leader;
+mod redirect;
 mod reply;
 mod sampled;
 mod segments;

@@ -30,6 +30,7 @@ mod principals;
 mod privileges;
 mod rates;
 mod raw;
+mod redirect;
 mod reflection;
 mod server;
 mod shared_limits;

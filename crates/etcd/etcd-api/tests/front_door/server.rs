@@ -53,6 +53,7 @@ struct Inner {
     after_next_read: Mutex<Option<Command>>,
     applied_after_read: Notify,
     is_catching_up: AtomicBool,
+    redirects: AtomicBool,
     is_witness: AtomicBool,
     /// Applied between a proposal's cost estimate and its application.
     before_next_write: Mutex<Option<Command>>,
@@ -101,6 +102,7 @@ impl Memory {
             after_next_read: Mutex::new(None),
             applied_after_read: Notify::new(),
             is_catching_up: AtomicBool::new(false),
+            redirects: AtomicBool::new(false),
             is_witness: AtomicBool::new(false),
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
@@ -211,6 +213,10 @@ impl Memory {
         self.0.applied_after_read.notified().await;
     }
 
+    pub(crate) fn redirect(&self) {
+        self.0.redirects.store(true, Relaxed);
+    }
+
     pub(crate) fn become_witness(&self) {
         self.0.is_witness.store(true, Relaxed);
     }
@@ -316,6 +322,10 @@ impl Backend for Memory {
     async fn ready(&self) -> Result<(), ServerError> {
         self.reach_leader().await;
         self.catching_up().map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
+    }
+
+    fn redirects(&self) -> bool {
+        self.0.redirects.load(Relaxed)
     }
 
     fn is_witness(&self) -> bool {

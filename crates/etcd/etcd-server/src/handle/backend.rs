@@ -96,6 +96,10 @@ impl Backend for Handle {
         readiness::obstacle(&self.0)
     }
 
+    fn redirects(&self) -> bool {
+        self.0.redirect.is_on()
+    }
+
     fn read_refusal(&self) -> Option<ServerError> {
         let why = "its log conflicts with the leader's, so it answers no reads";
         self.0.replica.has_conflict().then(|| ServerError::CatchingUp(why.to_owned()))
@@ -511,14 +515,17 @@ impl Drop for GaugeGuard<'_> {
 impl Handle {
     /// Refuses a command that would grow the state beyond its quota, and raises the alarm that
     /// makes all members refuse such commands. `kept_bytes` are the bytes of old values that the
-    /// command rewrites. Also refuses one that would use the disk's reserve; the module `room`
-    /// decides about the alarm for that.
+    /// command rewrites. Also refuses one that would use the disk's reserve, unless the module
+    /// `room` lets the cluster grow.
     ///
     /// Source: etcd `server/etcdserver/api/v3rpc/quota.go`.
     pub(super) fn check_room(&self, command: &Command, kept_bytes: u64) -> Result<(), ServerError> {
         let shared = &self.0;
         let bytes = || command.record_len().saturating_add(kept_bytes.try_into().unwrap_or(0));
-        if grows(command) && !shared.config.disk.keys.admit(bytes) {
+        if grows(command)
+            && !shared.config.disk.keys.admit(bytes)
+            && !shared.grows_into_reserve.load(Relaxed)
+        {
             return Err(RequestError::NoSpace.into());
         }
         let live_bytes = shared.state.sizes.live.load(Relaxed);

@@ -43,6 +43,7 @@ impl Handle {
         }
         self.0.old_copy.greet(peer);
         connections::made(&self.0, peer);
+        crate::redirect::peer_connected(&self.0, peer);
         self.0.host.peer_connected(peer);
     }
 
@@ -56,6 +57,7 @@ impl Handle {
     /// Reports that a peer's process appears to have ended. If it was the leader, an election
     /// starts at once.
     pub fn peer_gone(&self, peer: NodeId) {
+        crate::redirect::peer_gone(&self.0, peer);
         self.0.host.peer_gone(peer);
     }
 

@@ -176,12 +176,20 @@ pub(crate) struct Capabilities {
     /// It understands `Call::Rows` and `Call::Snapshot`. Releases up to 0.5.0 do not.
     #[prost(bool, tag = "1022")]
     serves_rows: bool,
+    /// It can serve no writes at present. Releases up to 0.6.0 leave it out.
+    #[prost(bool, tag = "1030")]
+    pub(crate) cannot_serve: bool,
 }
 
 impl Capabilities {
     /// The capabilities of this build, in a member with these features.
     pub(crate) fn own(features: Features) -> Self {
-        Self { checks_callers: true, features: Some(features.0), serves_rows: true }
+        Self {
+            checks_callers: true,
+            features: Some(features.0),
+            serves_rows: true,
+            cannot_serve: false,
+        }
     }
 }
 

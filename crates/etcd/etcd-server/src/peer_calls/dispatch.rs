@@ -30,6 +30,7 @@ use super::inspection;
 use crate::leases::{renew, time_to_live, with_free_lessor};
 use crate::maintenance::corruption;
 use crate::messages::{Answer, Call, RoomReport};
+use crate::redirect;
 use crate::repair;
 use crate::room;
 use crate::shared::{CallGuard, Shared, send, standby_seen};
@@ -193,6 +194,9 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
 
 /// Takes a peer's answer.
 pub(crate) fn take_reply(shared: &Arc<Shared>, from: NodeId, id: u64, body: Bytes) {
+    if id == redirect::CALL_ID {
+        return redirect::take_reply(shared, from, body);
+    }
     if room::take_reply(shared, from, id, &body) {
         return;
     }

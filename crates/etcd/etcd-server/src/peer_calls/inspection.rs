@@ -72,7 +72,8 @@ pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) 
     // The notice of a standby may not have reached the caller yet. This thread may read no file.
     let source = quorate_duties::Feature::StandbySource;
     let is_followed = crate::shared::standby_seen::is_recent(shared);
-    let capabilities = Capabilities::own(shared.configured_features().set(source, is_followed));
+    let mut capabilities = Capabilities::own(shared.configured_features().set(source, is_followed));
+    capabilities.cannot_serve = crate::redirect::cause(shared).is_some();
     let answer = move |found| {
         let parts = [response(found, build).encode_to_vec(), capabilities.encode_to_vec()];
         Answer::Inspected(parts.concat().into())

@@ -1,8 +1,10 @@
 //! The alarm NOSPACE for full disks.
 //!
 //! It is raised exactly while a voter that stores keys takes entries into its reserve, and the
-//! voters with room are no quorum. The leader decides by the present reports alone, so the alarm
-//! outlives no member and needs no record. Under a leader of an earlier release, each member does.
+//! voters with room are no quorum. A voter that stands in for an absent one first uses half of its
+//! reserve, so that a restart fails no put. The leader decides by the present reports alone, so the
+//! alarm outlives no member and needs no record. Under a leader of an earlier release, each member
+//! does.
 
 use std::{
     collections::BTreeSet,
@@ -52,6 +54,7 @@ pub(super) fn tend(
     let in_reserve =
         reports.all().filter(|(id, it)| it.is_full && !it.is_paused && stores_keys(*id));
     let is_needed = in_reserve
+        .filter(|(id, _)| is_raised || !reports.stands_in(*id))
         .map(|(id, _)| reports.quorum_without(id))
         .any(|others| others.is_some_and(|others| !others.has_room()));
     let action = match (is_raised, is_needed) {

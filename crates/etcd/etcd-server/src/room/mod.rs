@@ -2,8 +2,8 @@
 //!
 //! While any disk is full, the members exchange reports. A full member that the quorum does not
 //! need pauses; one that is needed goes on from its reserve, and the leader then raises the alarm
-//! NOSPACE. [`PauseFacts`] has the rule, and `docs/decisions/0063-a-reserve-on-every-disk.md` the
-//! reasons.
+//! NOSPACE, unless it only stands in for an absent member. [`PauseFacts`] has the rule, and
+//! `docs/decisions/0063-a-reserve-on-every-disk.md` the reasons.
 //!
 //! | File | Job |
 //! |---|---|
@@ -49,6 +49,7 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     let is_due = disk.level.is_full() || is_raised || room.old_alarms.needs_reports();
     reports::keep_up(shared, &mut room.exchange, is_due);
     let Some(exchange) = &mut room.exchange else {
+        shared.grows_into_reserve.store(false, Relaxed);
         return pause::advance(shared, &mut room.phase, false, None);
     };
     let members = shared.replica.members();
@@ -76,8 +77,16 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     room.is_behind |= facts.is_paused && others.is_some();
     // A checkpoint that fails ends the process, and the log can wait for one.
     shared.replica.hold_checkpoints(disk.is_spent() && (facts.is_paused || others.is_none()));
+    let is_spared = others.is_some_and(Headroom::has_room);
+    if facts.is_paused && is_spared {
+        // Before the pause, whose refusals clients do not repeat.
+        shared.redirect.begin(shared.host.clock.now());
+    }
     pause::advance(shared, &mut room.phase, facts.is_paused, heard.successor());
     let heard = heard.with_own(facts);
+    // Refusing its own clients would save nothing while it takes the entries of the others'.
+    let grows = is_spared || heard.stands_in(me);
+    shared.grows_into_reserve.store(disk.level.is_full() && grows && !is_raised, Relaxed);
     alarm::tend(shared, &heard, is_raised, &room.is_proposing);
     old_alarms::tend(shared, &heard, &room.old_alarms, &room.is_proposing);
     let outgoing = heard.outgoing();

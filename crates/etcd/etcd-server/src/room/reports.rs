@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_duties::{Headroom, PauseFacts};
+use quorate_duties::{DiskLevel, Headroom, PauseFacts};
 use quorate_host::nanoseconds;
 use quorate_node::PeerMessage;
 use quorate_raft::{Membership, Mono, NodeId};
@@ -152,6 +152,7 @@ impl<'a> Reports<'a> {
         let own = RoomReport {
             headroom: if self.is_fit { facts.headroom() } else { Headroom::Nothing },
             is_full: facts.disk.level.is_full(),
+            is_exhausted: facts.disk.level == DiskLevel::Exhausted,
             is_paused: facts.is_paused,
             leads: self.leads,
             without_you: None,
@@ -194,11 +195,26 @@ impl<'a> Reports<'a> {
 
     /// The headroom of a quorum without `member`; `None` while reports that matter are awaited.
     pub(super) fn quorum_without(&self, member: NodeId) -> Option<Headroom> {
-        let headroom = |voter: &NodeId| match self.of(*voter) {
+        self.quorum(|voter| match self.of(*voter) {
             _ if *voter == member => Some(Headroom::Nothing),
             Some(report) => Some(report.headroom),
             None => (!self.awaited.contains(voter)).then_some(Headroom::Nothing),
+        })
+    }
+
+    /// Whether `member` has half of its reserve left, and a quorum without it lacks room only while
+    /// voters that are not known to be full are away or unfit.
+    pub(super) fn stands_in(&self, member: NodeId) -> bool {
+        let hoped = |voter: &NodeId| {
+            let is_full = self.of(*voter).is_some_and(|it| it.is_full);
+            let lacks_room = *voter == member || is_full || self.is_old_release(*voter);
+            Some(if lacks_room { Headroom::Nothing } else { Headroom::Ample })
         };
+        self.of(member).is_some_and(|it| !it.is_exhausted)
+            && self.quorum(hoped).is_some_and(Headroom::has_room)
+    }
+
+    fn quorum(&self, headroom: impl Fn(&NodeId) -> Option<Headroom> + Copy) -> Option<Headroom> {
         let Membership { voters, voters_outgoing, .. } = self.members;
         Headroom::of_quorum(&[voters, voters_outgoing].map(|it| it.iter().map(headroom).collect()))
     }

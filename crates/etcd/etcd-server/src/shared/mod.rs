@@ -22,6 +22,7 @@ mod newest_reader;
 pub(crate) mod old_copy;
 mod proposal_trace;
 mod readiness_gate;
+pub(crate) mod redirect;
 pub(crate) mod room;
 pub(crate) mod standby_seen;
 
@@ -102,6 +103,8 @@ pub(crate) struct Shared {
     pub(crate) compaction_asked: Mutex<(i64, u64)>,
     pub(crate) space_alarm: Mutex<SpaceAlarm>,
     pub(crate) room: Mutex<room::RoomState>,
+    /// The disk is full, but the cluster grows, and this member takes its entries.
+    pub(crate) grows_into_reserve: AtomicBool,
     pub(crate) defragments: Defragments,
     pub(crate) damage: DamageStatus,
     /// The forecast time until the load is low; 0 without a forecast.
@@ -117,6 +120,7 @@ pub(crate) struct Shared {
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) lease_holdings: Holdings,
     pub(crate) readiness: Readiness,
+    pub(crate) redirect: redirect::Redirect,
     pub(crate) bootstrap: Mutex<BootstrapState>,
     /// The highest feature level that each connected joined store supports, by the store's id.
     pub(crate) joined_levels: Mutex<BTreeMap<u32, u8>>,

@@ -25,6 +25,7 @@ mod power_cuts;
 mod purge;
 mod quota;
 mod raft_side;
+mod redirect;
 mod releases;
 mod repair;
 mod room;

@@ -39,7 +39,7 @@ const EXHAUSTED: u64 = RESERVE / 4;
 const SPENT: u64 = 0;
 
 /// Connected members that serve, each with a disk of its own. The leader is the first in the list.
-fn serving<const N: usize>(config: &ServerConfig) -> (Cluster, [usize; N]) {
+pub(super) fn serving<const N: usize>(config: &ServerConfig) -> (Cluster, [usize; N]) {
     let mut cluster = Cluster::new(N, config);
     for number in 0..N {
         cluster.config_mut(number).disk = DiskSettings::default();
@@ -61,7 +61,7 @@ fn connect(cluster: &Cluster) {
     }
 }
 
-fn id(cluster: &Cluster, number: usize) -> NodeId {
+pub(super) fn id(cluster: &Cluster, number: usize) -> NodeId {
     cluster.handle(number).membership().me
 }
 
@@ -91,7 +91,7 @@ fn await_alarms(cluster: &mut Cluster, number: usize, expected: &[u64]) {
     cluster.run_until(|cluster| alarms(cluster, number) == expected);
 }
 
-fn put(cluster: &mut Cluster, number: usize, key: u8) -> Result<(), ServerError> {
+pub(super) fn put(cluster: &mut Cluster, number: usize, key: u8) -> Result<(), ServerError> {
     let value = vec![key; 1_000].into();
     let request = PutRequest { key: vec![b'k', key].into(), value, ..PutRequest::default() };
     cluster.propose(number, &Command::Put(request)).map(drop)
@@ -242,6 +242,34 @@ fn paused_member_returns_when_another_fails() {
 }
 
 #[test]
+fn member_that_stands_in_uses_half_of_its_reserve_before_the_alarm() {
+    let (mut cluster, [leader, down, full]) = serving(&ServerConfig::default());
+    pause(&mut cluster, full, FULL);
+    cluster.cut.insert(down);
+    cluster.run_until(|cluster| cluster.handle(full).serves());
+    keep_putting(&mut cluster, leader);
+    keep_putting(&mut cluster, full);
+    leave(&cluster, full, EXHAUSTED);
+    await_alarms(&mut cluster, leader, &[FULL_DISKS_ALARM_ID]);
+    leave(&cluster, full, FULL);
+    cluster.pass_ms(1_000);
+    assert_eq!(alarms(&cluster, leader), [FULL_DISKS_ALARM_ID], "the alarm flaps");
+}
+
+#[test]
+fn member_redirects_from_the_moment_of_its_pause() {
+    let (mut cluster, [_, _, full]) = serving(&ServerConfig::default());
+    let handle = cluster.handle(full);
+    handle.0.redirect.has_port.store(true, Relaxed);
+    leave(&cluster, full, FULL);
+    cluster.run_until(|_| !handle.serves());
+    assert!(handle.redirects());
+    leave(&cluster, full, AMPLE);
+    cluster.run_until(|_| !handle.redirects());
+    assert!(handle.serves());
+}
+
+#[test]
 fn member_that_is_behind_on_a_spent_disk_stays_paused() {
     let (mut cluster, [leader, down, full]) = serving(&ServerConfig::default());
     pause(&mut cluster, full, SPENT);
@@ -285,6 +313,7 @@ fn member_goes_on_for_a_while_if_the_other_disks_are_low_too() {
     leave(&cluster, other, LOW);
     leave(&cluster, full, FULL);
     keep_putting(&mut cluster, leader);
+    keep_putting(&mut cluster, full);
     catch_up(&mut cluster, full, leader);
     pause(&mut cluster, full, RESERVE / 2);
     keep_putting(&mut cluster, leader);
@@ -304,7 +333,7 @@ fn paused_member_takes_the_deletions_that_free_its_disk() {
 fn alarm_does_not_outlive_a_full_member() {
     let (mut cluster, [leader, _, full, second, third]) = serving(&ServerConfig::default());
     cluster.cut.extend([second, third]);
-    leave(&cluster, full, FULL);
+    leave(&cluster, full, EXHAUSTED);
     await_alarms(&mut cluster, leader, &[FULL_DISKS_ALARM_ID]);
     // The members that return have never heard of it.
     cluster.crash_all();

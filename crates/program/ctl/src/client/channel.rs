@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use quorate_calls::Signing;
 use quorate_etcd_client::{Cause, Exchange, Streamed, Transport};
 use quorate_etcd_common::{
-    methods::{Method, UNCONFIRMED_HEADER},
+    methods::{FAILS_OVER_HEADER, Method, UNCONFIRMED_HEADER},
     pages::Page,
 };
 use quorate_etcd_proto::etcdserverpb::{LeaseKeepAliveRequest, WatchRequest};
 use tonic::{
     Status,
     body::Body,
-    codegen::http::{Request, Response},
+    codegen::http::{HeaderValue, Request, Response},
     transport::Channel as Connection,
 };
 
@@ -87,7 +87,11 @@ impl Channel {
         let mut renewals = 0;
         loop {
             let body = Body::new(Full::new(message.clone()));
-            let response = self.send_once(Request::from_parts(head.clone(), body)).await?;
+            let mut request = Request::from_parts(head.clone(), body);
+            if !self.route.lock().untried.is_empty() {
+                request.headers_mut().insert(FAILS_OVER_HEADER, HeaderValue::from_static("true"));
+            }
+            let response = self.send_once(request).await?;
             let Some(refusal) = Status::from_header_map(response.headers()) else {
                 if response.headers().contains_key(UNCONFIRMED_HEADER) {
                     warn_unconfirmed(head.uri.path());
@@ -104,7 +108,12 @@ impl Channel {
             {
                 renewals += 1;
             } else if !(cause == Cause::WrongMember && self.fail_over().await) {
-                return Ok(response);
+                // A member that has redirected the call is asked again, as the last one.
+                let untried = std::mem::take(&mut self.route.lock().untried);
+                if untried.is_empty() || !response.headers().contains_key(FAILS_OVER_HEADER) {
+                    self.route.lock().untried = untried;
+                    return Ok(response);
+                }
             }
         }
     }

@@ -36,6 +36,7 @@ pub struct GrpcCall {
     pub trace: Option<Arc<SpanParent>>,
     /// When its headers were read.
     pub begun: Instant,
+    deadline: Deadline,
     reader: MessageReader,
     pub(super) charge: Option<Charge>,
 }
@@ -98,6 +99,23 @@ impl GrpcCall {
         let (message, charge) = self.reader.single(|_| Ok(0), Ok).await?;
         self.charge = charge;
         Ok(message)
+    }
+
+    /// The call's only message, which is left to be read.
+    ///
+    /// # Errors
+    /// The message is missing or too large.
+    pub async fn peek_message(&mut self) -> Result<bytes::Bytes, Status> {
+        self.reader.peek().await
+    }
+
+    /// Whether the call with this `message` has come back after a refusal, while the service
+    /// [redirects](crate::Service::redirects). If not, it counts as refused from now on.
+    pub fn has_come_back(&self, message: &[u8]) -> bool {
+        let connection = self.connection();
+        let call = (connection.info.remote.map(|it| it.ip()), self.method().path, message);
+        let mut refused = connection.transport.refused_calls.lock();
+        refused.take_or_insert(call, self.deadline.0, tokio::time::Instant::now())
     }
 
     /// Takes the messages of a client that streams. A handler that queues them charges them itself.
@@ -190,7 +208,7 @@ impl CallScope {
             encoding,
         );
         let scope = Self { method, connection, deadline, begun, span, unsupported };
-        Ok((scope, GrpcCall { metadata, trace, begun, reader, charge: None }))
+        Ok((scope, GrpcCall { metadata, trace, begun, deadline, reader, charge: None }))
     }
 
     /// Polls `handler` until it replies or the deadline passes, and makes the response.

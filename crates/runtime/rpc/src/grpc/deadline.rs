@@ -29,7 +29,7 @@ const DIGITS_MAX: usize = 8;
 
 /// The time at which a call ends, if its client has set a timeout.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Deadline(Option<Instant>);
+pub(crate) struct Deadline(pub(super) Option<Instant>);
 
 impl Deadline {
     /// The deadline of a call that begins now. `timeout` is its header, if that was read already.

@@ -226,6 +226,17 @@ impl MessageReader {
         decoded
     }
 
+    /// The only message of a unary call, which can then be read again. The rest is discarded.
+    pub(super) async fn peek(&mut self) -> Result<Bytes, Status> {
+        let (message, _charge) = self.single(|_| Ok(0), Ok).await?;
+        let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+        let framed = Bytes::from([&[0][..], &length, &message].concat());
+        self.charge = charge_large(&self.connection.account, framed.len());
+        self.deframer = Deframer::new(message.len(), Encoding::Identity);
+        self.deframer.push(framed.clone());
+        Ok(framed.slice(PREFIX_BYTES..))
+    }
+
     /// Releases the body and all buffers. Returns the bytes that were charged for them.
     fn close(&mut self) -> usize {
         (self.body, self.partial, self.ended) = (RequestBody::default(), None, true);

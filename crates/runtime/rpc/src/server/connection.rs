@@ -107,6 +107,9 @@ impl Server {
             }
             Ok(Ok((Protocol::Http2, first))) => {
                 let _unanswered = self.unanswered.clone();
+                if self.router.redirects(info.role) {
+                    tokio::time::sleep(crate::redirect::HANDSHAKE_DELAY).await;
+                }
                 let io = CountedIo::new(stream, first, metrics);
                 if let Some(closing) = self.serve_http2(io, info, slot, &mut stop).await {
                     // Boxed, so that an open connection does not carry its state.

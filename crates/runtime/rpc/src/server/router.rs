@@ -84,6 +84,12 @@ impl Router {
         Ok(Self { services, methods, prefixes })
     }
 
+    /// Whether a service [redirects](Service::redirects) the clients of a listener with this role.
+    pub(super) fn redirects(&self, role: ListenerRole) -> bool {
+        matches!(role, ListenerRole::Clients | ListenerRole::Grpc)
+            && self.services.iter().any(|it| it.redirects())
+    }
+
     /// The services as they serve `connection`.
     pub(super) fn connect<'a>(
         &'a self,

@@ -14,7 +14,8 @@
 //!
 //! # The end of a connection
 //!
-//! A stop of the server, or the client's own GOAWAY, ends a connection in order:
+//! A stop of the server, a service's dismissal or the client's own GOAWAY ends a connection in
+//! order:
 //!
 //! 1. The first GOAWAY announces the end, with a ping. Calls that are on their way are still taken.
 //! 2. At the ping's answer, or after [`FAREWELL_WAIT`], the last GOAWAY names the last call taken.
@@ -46,6 +47,7 @@ mod window;
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
+    sync::atomic::Ordering::Relaxed,
     task::{Context, Poll},
     time::Duration,
 };
@@ -192,6 +194,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<'_, T> {
         }
         self.pings.check(cx, &mut self.session.sender.output)?;
         self.session.run_calls();
+        if self.session.connection.is_dismissed.load(Relaxed) {
+            self.session.leave();
+        }
         let is_written = self.write(cx)?;
         // The next poll ends an evicted connection. Its client must see a lost connection, not ended
         // calls: only then it resumes its streams.
