@@ -28,6 +28,9 @@ const SMALL_MESSAGE_BYTES_MAX: usize = 64 << 10;
 pub struct TransportLimits {
     /// Bytes that all connections hold together. Beyond it the largest are closed.
     pub client_bytes_max: usize,
+    /// Bytes of those, of the connections' own buffers and of all
+    /// [reservations](crate::admission::Reservation).
+    pub pool_bytes: usize,
     /// Bytes of requests that have arrived in part; one connection may have half of them.
     pub partial_bytes_max: u64,
     /// Open connections. A few more are accepted, which wait or take the largest principal's.
@@ -57,6 +60,7 @@ impl Default for TransportLimits {
     fn default() -> Self {
         Self {
             client_bytes_max: 2 << 30,
+            pool_bytes: usize::MAX,
             partial_bytes_max: 1 << 30,
             connections_max: 100_000,
             connections_of_address_max: 16_384,
@@ -127,7 +131,11 @@ impl ClientTransport {
             metrics,
             refusal_lines: Mutex::default(),
             refused_calls: Mutex::default(),
-            memory: MemoryBudget::divided_by(division.clone(), limits.client_bytes_max),
+            memory: MemoryBudget::divided_by(
+                division.clone(),
+                limits.client_bytes_max,
+                limits.pool_bytes,
+            ),
             partial_bytes: FairSemaphore::new(limits.partial_bytes_max, 0, &division),
             division,
             next_client: AtomicU64::new(0),

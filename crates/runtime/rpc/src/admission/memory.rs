@@ -7,6 +7,9 @@
 //! evicted connection is the largest of the largest principal, and root is spared while it holds no
 //! more than half of the budget.
 //!
+//! Under a limit on the process's memory, the accounts share a *pool* with the connections' own
+//! buffers and with [reservations](super::Reservation), and the budget is what those leave of it.
+//!
 //! Each account moves the sum in steps of [`STEP_BYTES`], so a small call touches no shared state.
 //!
 //! See `docs/decisions/0030-one-budget-for-all-connections.md`.
@@ -21,7 +24,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use super::{ClientId, ConnectionOwner, Division, Load, Principal};
 
@@ -31,11 +34,18 @@ pub(crate) const SMALL_BYTES: usize = 1 << 10;
 const STEP_BYTES: usize = 16 << 10;
 /// From this size on a value is not copied into each response, and counts once in the sum.
 pub const SHARED_BYTES_MIN: usize = 4 << 10;
+/// The memory of an idle connection, which the pool counts and its account does not.
+pub const CONNECTION_BYTES: usize = 28 << 10;
 
 /// The accounts of all connections.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: usize,
+    pool_bytes: usize,
+    /// The part of the pool in reservations and in the connections' own buffers.
+    pub(super) reserved_bytes: AtomicUsize,
+    /// The one permit to wait for room in the pool.
+    pub(super) turn: Arc<Semaphore>,
     division: Division,
     /// Briefly negative when one thread subtracts what another has not added yet.
     bytes: AtomicIsize,
@@ -55,7 +65,7 @@ struct Holders(BTreeMap<(usize, usize), usize>);
 /// The memory that one connection holds.
 #[derive(Debug)]
 pub struct MemoryAccount {
-    budget: Arc<MemoryBudget>,
+    pub(super) budget: Arc<MemoryBudget>,
     client: ClientId,
     owner: Arc<ConnectionOwner>,
     own_bytes: AtomicUsize,
@@ -82,11 +92,22 @@ pub struct Charge {
 impl MemoryBudget {
     /// A budget of `bytes_max` without accounts.
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Self::divided_by(Division::default(), bytes_max)
+        Self::divided_by(Division::default(), bytes_max, usize::MAX)
     }
 
-    pub(crate) fn divided_by(division: Division, bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, division, ..Self::default() })
+    pub(crate) fn divided_by(division: Division, bytes_max: usize, pool_bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            bytes_max,
+            pool_bytes,
+            reserved_bytes: 0.into(),
+            turn: Arc::new(Semaphore::new(1)),
+            division,
+            bytes: 0.into(),
+            accounts: Mutex::default(),
+            slack_bytes: 0.into(),
+            evictor: Mutex::default(),
+            shared: Mutex::default(),
+        })
     }
 
     /// An empty account of a client without a user or an address.
@@ -111,6 +132,7 @@ impl MemoryBudget {
             evicted_bytes: 0.into(),
             eviction: Notify::new(),
         });
+        self.reserved_bytes.fetch_add(CONNECTION_BYTES, Relaxed);
         self.accounts.lock().insert(client, Arc::downgrade(&account));
         account
     }
@@ -124,6 +146,23 @@ impl MemoryBudget {
         usize::try_from(self.bytes.load(Relaxed)).unwrap_or(0)
     }
 
+    /// The bytes that all accounts may hold now.
+    fn room_bytes(&self) -> usize {
+        let left = self.pool_bytes.saturating_sub(self.reserved_bytes.load(Relaxed));
+        self.bytes_max.min(left.max(self.pool_bytes / 4))
+    }
+
+    /// The most that all reservations may have now. They leave a quarter of the pool to new charges,
+    /// so that they get no connection closed.
+    pub(super) fn reservable_bytes(&self) -> usize {
+        (self.pool_bytes / 4 * 3).saturating_sub(self.held_bytes())
+    }
+
+    /// The largest reservation that fits beside the present connections, if they hold nothing.
+    pub(super) fn reservation_bytes_max(&self) -> usize {
+        (self.pool_bytes / 4 * 3).saturating_sub(self.accounts.lock().len() * CONNECTION_BYTES)
+    }
+
     /// Updates the sum for one part whose size has changed.
     fn shift(&self, from: usize, to: usize) {
         if from == to {
@@ -131,7 +170,7 @@ impl MemoryBudget {
         }
         let growth = to.wrapping_sub(from).cast_signed();
         self.bytes.fetch_add(growth, Relaxed);
-        if self.held_bytes() <= self.bytes_max {
+        if self.held_bytes() <= self.room_bytes() {
             self.slack_bytes.store(0, Relaxed);
         } else if growth > 0 && self.slack_bytes.fetch_sub(growth, Relaxed) < growth {
             self.evict();
@@ -149,7 +188,8 @@ impl MemoryBudget {
         let mut victims = Victims::new(self, staying);
         let leaving_bytes: usize = leaving.iter().map(|it| it.held_bytes()).sum();
         let mut left_bytes = self.held_bytes().saturating_sub(leaving_bytes);
-        while left_bytes > self.bytes_max - self.bytes_max / 10
+        let room_bytes = self.room_bytes();
+        while left_bytes > room_bytes - room_bytes / 10
             && let Some(largest) = victims.next()
         {
             let held_bytes = largest.held_bytes();
@@ -158,7 +198,7 @@ impl MemoryBudget {
             largest.is_evicted.store(true, Relaxed);
             largest.eviction.notify_one();
         }
-        self.slack_bytes.store(self.bytes_max.saturating_sub(left_bytes).cast_signed(), Relaxed);
+        self.slack_bytes.store(room_bytes.saturating_sub(left_bytes).cast_signed(), Relaxed);
     }
 }
 
@@ -277,6 +317,11 @@ impl MemoryAccount {
         self.is_evicted.load(Relaxed)
     }
 
+    /// Whether it holds so much that further calls alone could get its connection closed.
+    pub(crate) fn is_full(&self) -> bool {
+        self.held_bytes() > self.budget.bytes_max / 4 * 3
+    }
+
     /// Resolves on eviction, with the bytes that it held. Only for the task that serves the
     /// connection.
     pub(crate) async fn evicted(&self) -> usize {
@@ -292,6 +337,7 @@ impl MemoryAccount {
 impl Drop for MemoryAccount {
     fn drop(&mut self) {
         self.budget.accounts.lock().remove(&self.client);
+        self.budget.reserved_bytes.fetch_sub(CONNECTION_BYTES, Relaxed);
         if self.is_evicted() {
             // It may have freed less than expected: others may still hold what it shared.
             self.budget.slack_bytes.store(0, Relaxed);

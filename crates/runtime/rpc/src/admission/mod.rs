@@ -6,6 +6,7 @@ mod fair;
 mod holdings;
 mod memory;
 mod principal;
+mod reservation;
 mod sharing;
 mod turns;
 
@@ -15,8 +16,9 @@ pub(crate) use self::memory::SMALL_BYTES;
 pub use self::{
     fair::{Acquire, FairSemaphore, Load, Permit, QueueFull},
     holdings::Holdings,
-    memory::{Charge, MemoryAccount, MemoryBudget, SHARED_BYTES_MIN},
+    memory::{CONNECTION_BYTES, Charge, MemoryAccount, MemoryBudget, SHARED_BYTES_MIN},
     principal::{Claimant, ClientId, ConnectionOwner, Division, Principal, may_hold},
+    reservation::{NoMemory, Reservation},
 };
 
 /// Asks for another poll, after this thread has polled its sockets.

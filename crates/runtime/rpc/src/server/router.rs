@@ -177,6 +177,9 @@ impl Dispatcher<'_> {
                 |name: &str| methods.values().any(|it| it.method.spec.service() == name);
             return Err(grpc::unknown_method(path, is_service));
         };
+        if self.connection.account.is_full() {
+            return Err(holds_too_much(self.connection));
+        }
         let request = CallRequest { metadata: Arc::clone(&head.headers), timeout, body };
         let spec = &route.method.spec;
         self.connection.activity.count_request(Some(spec.path), &head.headers);
@@ -282,6 +285,16 @@ impl Dispatched {
             Handler::Http(handler) => handler.as_mut().poll(cx).map(Answer::from),
         }
     }
+}
+
+/// The refusal of a call whose connection would otherwise be closed, only to repeat all its calls.
+#[cold]
+fn holds_too_much(connection: &ClientConnection) -> tonic::Status {
+    connection.transport.metrics.hit("connection_bytes");
+    tonic::Status::resource_exhausted(
+        "this connection holds most of the server's memory for clients (--max-client-bytes): make \
+         fewer calls at once, or give the server more memory",
+    )
 }
 
 /// The refusal of a gRPC call with another method, which a proxy or a cache may take for harmless.

@@ -142,6 +142,14 @@ async fn closed_connection_is_read_for_a_limited_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn calls_near_the_budget_are_refused_and_the_connection_stays() {
+    let limits = TransportLimits { client_bytes_max: 64 << 10, ..TransportLimits::default() };
+    let calls: Vec<_> = (1..14).step_by(2).flat_map(|stream| call(stream, "Never")).collect();
+    let (_served, _pipe, heard) = after_with(limits, &calls).await;
+    assert!(!heard.streams.is_empty() && heard.goaways.is_empty() && !heard.is_closed);
+}
+
+#[tokio::test(start_paused = true)]
 async fn evicted_client_is_told_why() {
     let limits = TransportLimits { client_bytes_max: 64 << 10, ..TransportLimits::default() };
     let calls: Vec<_> = (1..40).step_by(2).flat_map(|stream| call(stream, "Never")).collect();
