@@ -36,6 +36,7 @@ pub use self::{
     faults::{Call, Counts, Faults},
     memory::MemoryVfs,
     overlay::OverlayVfs,
+    platform::DiskFigures,
     real::{RealVfs, write_zeroes},
     recording::{Recorded, RecordingVfs, Replay},
     small_file::{read_at_most, write_durably},

@@ -12,6 +12,14 @@ use super::{Open, Vfs, VfsFile, VfsLock, platform, unreadable::read_patiently};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealVfs;
 
+impl RealVfs {
+    /// The disk that holds `dir`, or will once it is created; `None` if it reports no size.
+    pub fn measure_disk(dir: &Path) -> Option<platform::DiskFigures> {
+        let dir = std::path::absolute(dir).ok()?;
+        platform::measure_disk(dir.ancestors().find(|it| it.exists())?)
+    }
+}
+
 #[derive(Debug)]
 struct RealFile(File);
 
@@ -65,7 +73,7 @@ impl Vfs for RealVfs {
     }
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        platform::free_bytes(dir)
+        platform::measure_disk(dir).map(|disk| disk.free_bytes)
     }
 
     fn random(&self) -> io::Result<u64> {

@@ -5,19 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use quorate_vfs::DiskFigures;
 use quorate_vfs::{Open, RealVfs, Vfs};
 
 /// The bytes that are read of a file that identifies a directory.
 const SMALL_FILE_BYTES: u64 = 1 << 20;
-
-/// The size of a disk.
-#[derive(Clone, Copy, Debug)]
-pub struct DiskFigures {
-    /// Its capacity.
-    pub total_bytes: u64,
-    /// The part that this process can still use.
-    pub free_bytes: u64,
-}
 
 /// A file system with folders.
 pub trait Volumes: Vfs {
@@ -42,17 +34,7 @@ pub trait Volumes: Vfs {
 
 impl Volumes for RealVfs {
     fn measure(&self, dir: &Path) -> Option<DiskFigures> {
-        let of_ancestor = || {
-            let dir = std::path::absolute(dir).ok()?;
-            rustix::fs::statvfs(dir.ancestors().find(|it| it.exists())?).ok()
-        };
-        let disk = rustix::fs::statvfs(dir).ok().or_else(of_ancestor)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        // Some in-memory and user-space file systems report no size.
-        (disk.f_blocks > 0).then(|| DiskFigures {
-            total_bytes: bytes(disk.f_blocks),
-            free_bytes: bytes(disk.f_bavail),
-        })
+        Self::measure_disk(dir)
     }
 
     fn exists(&self, path: &Path) -> bool {

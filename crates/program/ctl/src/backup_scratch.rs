@@ -101,10 +101,8 @@ impl Reserve {
     }
 
     pub(crate) fn of(dir: &Path) -> Self {
-        let bytes = rustix::fs::statvfs(dir).map_or(0, |disk| {
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-            reserve_bytes(bytes(disk.f_blocks), bytes(disk.f_bavail))
-        });
+        let disk = RealVfs::measure_disk(dir);
+        let bytes = disk.map_or(0, |disk| reserve_bytes(disk.total_bytes, disk.free_bytes));
         Self { dir: dir.to_owned(), bytes }
     }
 

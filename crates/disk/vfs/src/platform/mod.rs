@@ -9,3 +9,12 @@ mod windows;
 pub(crate) use self::unix::*;
 #[cfg(windows)]
 pub(crate) use self::windows::*;
+
+/// The size of a disk.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskFigures {
+    /// Its capacity.
+    pub total_bytes: u64,
+    /// The part that this process can still use.
+    pub free_bytes: u64,
+}

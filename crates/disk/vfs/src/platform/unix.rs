@@ -9,6 +9,8 @@ use std::{
 
 use rustix::io::Errno;
 
+use super::DiskFigures;
+
 /// The errors by which a disk or a file system reports a bad medium, or a failure of its own
 /// checksum.
 pub(crate) const MEDIUM_ERRORS: [i32; 4] = [
@@ -32,8 +34,12 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
-    rustix::fs::statvfs(dir).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+pub(crate) fn measure_disk(dir: &Path) -> Option<DiskFigures> {
+    let disk = rustix::fs::statvfs(dir).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    let total_bytes = bytes(disk.f_blocks);
+    // ramfs, a tmpfs without a size and some FUSE file systems report no blocks, and are not full.
+    (total_bytes > 0).then(|| DiskFigures { total_bytes, free_bytes: bytes(disk.f_bavail) })
 }
 
 pub(crate) fn random() -> io::Result<u64> {

@@ -26,7 +26,7 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Unknown: the standard library has no call for it.
-pub(crate) fn free_bytes(_: &Path) -> Option<u64> {
+pub(crate) fn measure_disk(_: &Path) -> Option<super::DiskFigures> {
     None
 }
 

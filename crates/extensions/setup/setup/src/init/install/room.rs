@@ -6,6 +6,7 @@ use std::{fs, path::Path};
 use anyhow::{Context, Result, ensure};
 use quorate_cli_common::go;
 use quorate_duties::DiskUser;
+use quorate_vfs::{DiskFigures, RealVfs};
 
 use crate::init::cluster::Configuration;
 
@@ -20,12 +21,12 @@ pub(super) fn bytes_below(directory: &Path) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Fails unless the disk of `data`, which may not exist yet, has `bytes` above the reserve.
+/// Fails if the disk of `data`, which may not exist yet, lacks `bytes` above the reserve.
 pub(super) fn check(data: &Path, bytes: u64, configuration: &Configuration) -> Result<()> {
-    let existing = data.ancestors().find(|it| it.exists()).unwrap_or(data);
-    let disk = rustix::fs::statvfs(existing).with_context(|| format!("read {}", data.display()))?;
-    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let reserve_bytes = reserve_bytes(disk.f_blocks.saturating_mul(disk.f_frsize), configuration)?;
+    let Some(DiskFigures { total_bytes, free_bytes }) = RealVfs::measure_disk(data) else {
+        return Ok(());
+    };
+    let reserve_bytes = reserve_bytes(total_bytes, configuration)?;
     ensure!(
         free_bytes.saturating_sub(reserve_bytes) >= bytes,
         "{} has {} free, and the restored data needs {} beside the member's reserve of {}. No \
@@ -65,6 +66,8 @@ mod tests {
         let data = home.path().join("not/made");
         let with_reserve = |bytes: u64| configuration(&format!("disk-reserve-bytes: {bytes}"));
         check(&data, 7, &with_reserve(0)).unwrap();
+        #[cfg(target_os = "linux")]
+        check(Path::new("/proc/sizeless"), 7, &with_reserve(0)).unwrap();
         for (bytes, reserve_bytes) in [(1 << 60, 0), (7, 1 << 60)] {
             let refusal = check(&data, bytes, &with_reserve(reserve_bytes)).unwrap_err();
             assert!(refusal.to_string().contains("Make room"), "{refusal}");
