@@ -90,6 +90,8 @@ fn untagged_status(error: &ServerError) -> Status {
         ServerError::TxnTooHeavy(_)
         | ServerError::ReadsTooMuch(_)
         | ServerError::ReadTooLarge(_)
+        | ServerError::BeyondMemory(_)
+        | ServerError::MemoryTaken
         | ServerError::TooManyAlarms
         | ServerError::TooManyLeases => {
             return Status::new(Code::ResourceExhausted, format!("etcdserver: {error}"));

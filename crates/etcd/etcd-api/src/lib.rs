@@ -61,6 +61,6 @@ pub use front::Front;
 pub use grpc::in_process;
 pub use handle::tikv_clients::SAFE_POINT_KEY;
 pub use quorate_etcd_common::json;
-pub use quorate_rpc::admission::{Division, Load};
+pub use quorate_rpc::admission::{CONNECTION_BYTES, Division, Load};
 pub use settings::{HttpAccess, Layers, MESSAGE_OVERHEAD_BYTES, Settings};
 pub use tikv::{CallUser, JoinedStores, TikvSide, Users};

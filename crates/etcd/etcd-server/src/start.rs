@@ -9,7 +9,7 @@ use quorate_etcd_api::{Division, feed::Feed, metrics::Metrics, watches::Watches}
 use quorate_etcd_disk::state;
 use quorate_etcd_kv::{
     Applied, COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, StoreLimits,
-    feed::FeedPosition, watch::WatchLimits,
+    feed::FeedPosition,
 };
 use quorate_etcd_member::{
     Bug, ServerConfig,
@@ -420,11 +420,7 @@ fn share(
     crate::metrics::count_leases(&metrics, leases.len());
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
     let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);
-    let mut watch_limits = WatchLimits {
-        watchers_max: config.limits.watchers_max,
-        stream_watchers_max: config.limits.stream_watchers_max,
-        ..WatchLimits::default().within(config.cache_budget.watches)
-    };
+    let mut watch_limits = config.limits.watches().within(config.cache_budget.watches);
     if let Some(lower) = &config.lower_limits {
         lower.lower_watches(&mut watch_limits);
     }

@@ -71,6 +71,11 @@ pub struct Limits {
     /// The memory budget of all connections together, in bytes. Beyond it the largest connections
     /// are closed: in a divided cluster, those of the largest principal.
     pub client_bytes_max: usize,
+    /// See [`TransportLimits::pool_bytes`].
+    pub pool_bytes: usize,
+    /// Bytes of all watchers and their streams. Beyond them a watcher is refused, unless it is
+    /// the first of its connection, or in a divided cluster of its principal.
+    pub watcher_bytes_max: u64,
     /// Leases of the cluster; this member proposes no more.
     pub leases_max: usize,
     /// Live leases that were granted over one connection.
@@ -179,6 +184,8 @@ impl Default for Limits {
             watchers_max: WatchLimits::default().watchers_max,
             stream_watchers_max: WatchLimits::default().stream_watchers_max,
             client_bytes_max: transport.client_bytes_max,
+            pool_bytes: transport.pool_bytes,
+            watcher_bytes_max: transport.client_bytes_max as u64 / 8 * 5,
             leases_max: 4 << 20,
             leases_of_client_max: 1 << 20,
             txn_depth_max: TXN_DEPTH_MAX,
@@ -218,10 +225,28 @@ impl Limits {
         range_bytes.min(self.answer_bytes_max / 8).max(LARGE_BYTES as u64)
     }
 
+    /// The limits of watches. One response fits the budget of all connections, so that it never
+    /// gets its connection closed by itself.
+    pub fn watches(&self) -> WatchLimits {
+        let usual = WatchLimits::default();
+        // Many threads may build this much at once.
+        let unreserved_bytes_max = self.pool_bytes / 64;
+        WatchLimits {
+            watchers_max: self.watchers_max,
+            stream_watchers_max: self.stream_watchers_max,
+            revision_bytes_max: (self.client_bytes_max / 4 * 3).min(self.pool_bytes / 2),
+            unreserved_bytes_max,
+            previous_bytes_max: usual.previous_bytes_max.min(unreserved_bytes_max),
+            held_bytes_max: usual.held_bytes_max.min(self.pool_bytes / 8),
+            ..usual
+        }
+    }
+
     /// The limits that `quorate-rpc` enforces, for all services.
     pub fn transport(&self) -> TransportLimits {
         TransportLimits {
             client_bytes_max: self.client_bytes_max,
+            pool_bytes: self.pool_bytes,
             partial_bytes_max: self.partial_bytes_max,
             connections_max: self.connections_max,
             connections_of_address_max: self.connections_of_address_max,
@@ -289,6 +314,7 @@ pub(crate) struct Admission {
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
+    pub(crate) watcher_bytes: FairSemaphore,
     pub(crate) proposals: FairSemaphore,
     pub(crate) scans: ScanPace,
     pub(crate) heavy_txns: FairSemaphore,
@@ -322,6 +348,7 @@ impl Admission {
             hashes: held(limits.hashes_max, limits.hashes_waiting_max),
             snapshots: held(limits.snapshots_max, limits.snapshots_waiting_max),
             range_streams: held(limits.range_streams_max, limits.range_streams_waiting_max),
+            watcher_bytes: brief(limits.watcher_bytes_max, 0),
             proposals: FairSemaphore::capped(
                 limits.proposal_bytes_max,
                 limits.proposal_bytes_of_client_max,

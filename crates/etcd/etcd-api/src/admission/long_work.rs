@@ -31,13 +31,16 @@ use quorate_etcd_proto::{
     etcdserverpb::{RangeResponse, TxnResponse},
     mvccpb::KeyValue,
 };
-use quorate_rpc::admission::{Acquire, Claimant, Permit, QueueFull, yield_to_io};
+use quorate_rpc::admission::{Acquire, Claimant, Permit, QueueFull, Reservation, yield_to_io};
 
 use super::limits::Admission;
 use crate::backend::ServerError;
 
 /// A response of this size waits for memory.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
+
+/// A buffered response is held this many times while it is encoded.
+pub(crate) const ANSWER_COPIES: usize = 2;
 
 /// Work that is done in slices, on any thread.
 pub(crate) trait Slices: Send + 'static {
@@ -214,7 +217,16 @@ where
 #[derive(Debug)]
 pub(crate) struct PermittedResponse<T> {
     pub(crate) response: T,
-    pub(crate) permit: Option<Permit>,
+    pub(crate) permit: Option<Box<AnswerPermit>>,
+}
+
+/// The memory of a large response.
+#[derive(Debug)]
+pub(crate) struct AnswerPermit {
+    /// Its weight in its lane.
+    pub(crate) lane: Permit,
+    /// The memory of a response that exceeds the usual weight.
+    pub(crate) memory: Reservation,
 }
 
 /// Ends a turn that was used on this thread.

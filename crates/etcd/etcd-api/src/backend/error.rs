@@ -78,6 +78,19 @@ pub enum ServerError {
     /// A read would hold more than this many bytes before its response can be sent.
     #[error("the read needs more than {0} bytes of memory (--max-read-bytes): ask for fewer keys")]
     ReadTooLarge(usize),
+    /// A response needs more than this many bytes, which the limit on the memory leaves for one;
+    /// nothing was done.
+    #[error(
+        "the response needs more than {0} bytes, which is what the member's memory limit leaves \
+         for one: ask for fewer keys, or give the member more memory"
+    )]
+    BeyondMemory(usize),
+    /// Other clients have kept the memory that a response needs; nothing was done.
+    #[error(
+        "other clients hold the memory that the member's memory limit leaves for responses: try \
+         again, ask for fewer keys, or give the member more memory"
+    )]
+    MemoryTaken,
     /// The request has taken effect, and then its response failed for this reason. It is no
     /// refusal: a retry would apply the request again.
     #[error("request was applied, but its response cannot be returned: {0}")]

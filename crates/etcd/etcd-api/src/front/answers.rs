@@ -9,16 +9,20 @@
 //! waits with a half-built answer: it drops that, and starts over when it is admitted. So reads
 //! cannot deadlock, and one that waits pins no state.
 //!
+//! An answer beyond its reserved bytes also takes a [`Reservation`] from the pool of all clients.
+//! If there is no room, it starts over with the overdraft and then with the turn to wait for room,
+//! always in that order.
+//!
 //! A wait for a lane's bytes lasts as long as a slow client reads. So no call holds a permit that
 //! others need during that wait.
 
 use quorate_etcd_kv::{Budget, ReadError};
-use quorate_rpc::admission::Permit;
+use quorate_rpc::admission::{NoMemory, Permit, Reservation};
 
 use crate::{
     admission::{
         limits::Lane,
-        long_work::{LARGE_BYTES, PermittedResponse, Sliced, Slices},
+        long_work::{ANSWER_COPIES, AnswerPermit, LARGE_BYTES, PermittedResponse, Sliced, Slices},
     },
     backend::ServerError,
     front::Front,
@@ -133,38 +137,80 @@ impl Front {
         let mut overdraft: Option<Permit> = None;
         // Below this, none of the checks between two slices can apply.
         let unchecked = usize::try_from(reserved).unwrap_or(usize::MAX).min(limits.read_bytes_max);
+        let mut memory = self.connection.account.reservation();
         loop {
-            work = match self.slice_from(source, work, unchecked).await? {
-                Some((work, None)) => work,
-                Some((work, Some(response))) => {
-                    permit.set_weight(work.held_bytes() as u64);
-                    return Ok(Some(PermittedResponse { response, permit: Some(permit) }));
-                }
-                None => return Ok(None),
+            let Some(sliced) = self.slice_from(source, work, unchecked).await? else {
+                return Ok(None);
             };
-            if work.held_bytes() > limits.read_bytes_max {
-                self.metrics.hit("read_bytes");
-                return Err(ServerError::ReadTooLarge(limits.read_bytes_max));
+            let response;
+            (work, response) = sliced;
+            if response.is_none() {
+                self.check_read_bytes(work.held_bytes())?;
             }
             let held = work.held_bytes() as u64;
-            if held <= reserved {
+            let is_usual = held <= reserved;
+            let has_memory = is_usual || self.grow(&mut memory, work.held_bytes()).await?;
+            if let Some(response) = response.filter(|_| has_memory) {
+                permit.set_weight(held);
+                memory.end_turn();
+                let permit = Some(Box::new(AnswerPermit { lane: permit, memory }));
+                return Ok(Some(PermittedResponse { response, permit }));
+            }
+            if is_usual {
                 continue;
             }
             permit.set_weight(held);
-            if overdraft.is_some() || permit.is_within_share() {
+            if has_memory && (overdraft.is_some() || permit.is_within_share()) {
                 continue;
             }
             // The last answer that overdrew the lane may not be sent yet.
-            if permit.would_be_granted() {
+            if overdraft.is_none() && permit.would_be_granted() {
                 overdraft = lane.overdraft.try_acquire(self.client, 1);
             }
             if overdraft.is_none() {
                 drop((work, permit));
+                memory.shrink_to(0);
                 let (bytes, granted) = self.wait_to_overdraw(lane).await?;
                 permit = bytes;
                 overdraft = Some(granted);
                 work = begin()?;
+            } else if !has_memory {
+                drop(work);
+                permit.set_weight(reserved);
+                memory.wait_for_turn().await;
+                work = begin()?;
             }
+        }
+    }
+
+    /// Reserves the memory of an answer that holds `held_bytes`. Returns `false` if it must start
+    /// over, and wait for its turn.
+    async fn grow(&self, memory: &mut Reservation, held_bytes: usize) -> Result<bool, ServerError> {
+        let bytes = held_bytes.saturating_mul(ANSWER_COPIES);
+        let outcome = match memory.try_set(bytes) {
+            Err(NoMemory::Taken) if memory.has_turn() => memory.wait_for_room(bytes).await,
+            Err(NoMemory::Taken) => return Ok(false),
+            outcome => outcome,
+        };
+        outcome.map(|()| true).map_err(|cause| self.lacks_memory(cause))
+    }
+
+    /// Refuses a read that holds more than [`Limits::read_bytes_max`](crate::Limits).
+    pub(crate) fn check_read_bytes(&self, held_bytes: usize) -> Result<(), ServerError> {
+        let bytes_max = self.settings.limits.read_bytes_max;
+        if held_bytes <= bytes_max {
+            return Ok(());
+        }
+        self.metrics.hit("read_bytes");
+        Err(ServerError::ReadTooLarge(bytes_max))
+    }
+
+    /// Counts the refusal of an answer that got no memory.
+    pub(crate) fn lacks_memory(&self, cause: NoMemory) -> ServerError {
+        self.metrics.hit("memory");
+        match cause {
+            NoMemory::TooLarge(bytes_max) => ServerError::BeyondMemory(bytes_max / ANSWER_COPIES),
+            NoMemory::Taken => ServerError::MemoryTaken,
         }
     }
 

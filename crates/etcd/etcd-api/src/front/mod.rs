@@ -58,7 +58,7 @@ use self::{audit::Subject, freshness::Freshness};
 use crate::{
     admission::{
         limits::{Admission, PROPOSAL_BYTES},
-        long_work::{LARGE_BYTES, PermittedResponse},
+        long_work::{ANSWER_COPIES, AnswerPermit, LARGE_BYTES, PermittedResponse},
     },
     auth::Authenticator,
     backend::{Admitted, Backend, ServerError},
@@ -406,7 +406,7 @@ impl Front {
     async fn admit_costly(
         &self,
         command: &Command,
-    ) -> Result<(CostPermits, Option<Permit>), ServerError> {
+    ) -> Result<(CostPermits, Option<Box<AnswerPermit>>), ServerError> {
         let limits = &self.settings.limits;
         let bytes_max = limits.write_reads_bytes_max;
         let most = Cost {
@@ -431,7 +431,14 @@ impl Front {
             // The response may be large by the time it is applied, so it gets a permit that grows
             // with it.
             let weight = if is_large { cost.reply_bytes } else { 0 };
-            Some(warm.bytes.acquire_without_place(self.client, weight).await)
+            let lane = warm.bytes.acquire_without_place(self.client, weight).await;
+            let mut memory = self.connection.account.reservation();
+            if weight > limits.reserved_answer_bytes() {
+                let bytes = usize::try_from(weight).unwrap_or(usize::MAX);
+                let reserved = memory.reserve(bytes.saturating_mul(ANSWER_COPIES)).await;
+                reserved.map_err(|cause| self.lacks_memory(cause))?;
+            }
+            Some(Box::new(AnswerPermit { lane, memory }))
         } else {
             None
         };

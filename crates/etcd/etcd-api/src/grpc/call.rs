@@ -11,7 +11,6 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_probe::injected;
 use quorate_rpc::{
     CallFuture, ReplyBody, RequestBody,
-    admission::Permit,
     grpc::{self, CallReply, CallScope, GrpcCall, RequestStream, Segments},
     sampling::TimedRequest,
 };
@@ -28,7 +27,7 @@ use super::{
 };
 use crate::{
     HandlerBug,
-    admission::long_work::PermittedResponse,
+    admission::long_work::{AnswerPermit, PermittedResponse},
     backend::ServerError,
     errors::EtcdError,
     front::{Front, audit::Audited, gate::Credentials},
@@ -465,9 +464,13 @@ fn done_permitted<M: Message + 'static>(
 }
 
 /// The encoded answer to a unary call, which may be large.
-fn permitted_reply(front: &Front, message: Segments, permit: Option<Permit>) -> CallReply {
+fn permitted_reply(
+    front: &Front,
+    message: Segments,
+    permit: Option<Box<AnswerPermit>>,
+) -> CallReply {
     match permit {
-        Some(permit) => reply::large(message, permit, front.stall_policy()),
+        Some(permit) => reply::large(message, *permit, front.stall_policy()),
         None => CallReply::framed(message),
     }
 }

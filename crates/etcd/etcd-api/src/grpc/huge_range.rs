@@ -14,16 +14,13 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_kv::LongRange;
 use quorate_etcd_proto::{etcdserverpb::RangeResponse, mvccpb::KeyValue};
-use quorate_rpc::{
-    admission::Permit,
-    grpc::{CallReply, Segments},
-};
+use quorate_rpc::grpc::{CallReply, Segments};
 use tokio_stream::Stream;
 use tonic::Status;
 
 use super::segments::PushEtcd;
 use crate::{
-    admission::long_work::Rest,
+    admission::long_work::{AnswerPermit, Rest},
     backend::ServerError,
     front::{Front, stream_work::StreamWork},
     handle::stall::StallGuard,
@@ -38,7 +35,7 @@ pub(super) fn reply(
     mut made: Segments,
     rest: Rest,
     end: &RangeResponse,
-    room: Option<Permit>,
+    mut room: Option<Box<AnswerPermit>>,
 ) -> Result<CallReply, Status> {
     let bytes = made.len() + rest.bytes + end.encoded_len();
     if bytes > MESSAGE_BYTES_MAX {
@@ -48,6 +45,9 @@ pub(super) fn reply(
         return Err(Status::resource_exhausted(text));
     }
     made.begin_range(end, rest.bytes);
+    if let Some(room) = &mut room {
+        room.memory.shrink_to(rest.range.held_bytes());
+    }
     let pieces = Pieces {
         front: Arc::clone(front),
         made,
@@ -74,7 +74,7 @@ struct Pieces {
     /// `None` once everything is encoded. Queued only while no encoded data is pending, so never
     /// while it waits for the client.
     range: Option<StreamWork<LongRange, Slice>>,
-    _room: Option<Permit>,
+    _room: Option<Box<AnswerPermit>>,
 }
 
 impl Stream for Pieces {

@@ -10,16 +10,13 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_common::methods::Method;
-use quorate_rpc::{
-    admission::Permit,
-    grpc::{CallReply, ReplySource, Segments},
-};
+use quorate_rpc::grpc::{CallReply, ReplySource, Segments};
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use super::{leader::LeaderGuard, segments::PushEtcd};
 use crate::{
-    admission::long_work::Paced,
+    admission::long_work::{AnswerPermit, Paced},
     backend::ServerError,
     front::Front,
     handle::stall::{StallGuard, StallPolicy},
@@ -27,8 +24,9 @@ use crate::{
 
 /// A reply with one large message. Its memory permit is released as the client reads it, and
 /// revoked if the client stalls.
-pub(super) fn large(message: Segments, mut room: Permit, policy: StallPolicy) -> CallReply {
-    room.set_weight(message.len() as u64);
+pub(super) fn large(message: Segments, mut room: AnswerPermit, policy: StallPolicy) -> CallReply {
+    room.lane.set_weight(message.len() as u64);
+    room.memory.shrink_to(message.len());
     CallReply::pieces(StallGuard::new(LargePieces { message, room }, policy))
 }
 
@@ -36,7 +34,7 @@ pub(super) fn large(message: Segments, mut room: Permit, policy: StallPolicy) ->
 #[derive(Debug)]
 struct LargePieces {
     message: Segments,
-    room: Permit,
+    room: AnswerPermit,
 }
 
 impl Stream for LargePieces {
@@ -45,8 +43,12 @@ impl Stream for LargePieces {
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         // A piece counts until the next is asked for, since it may be nearly the whole message.
         let left = self.message.len() as u64;
-        self.room.set_weight(left);
-        Poll::Ready(self.message.pop().map(Ok))
+        self.room.lane.set_weight(left);
+        let piece = self.message.pop();
+        // The connection is charged for the piece.
+        let unsent = self.message.len();
+        self.room.memory.shrink_to(unsent);
+        Poll::Ready(piece.map(Ok))
     }
 }
 

@@ -33,5 +33,6 @@ pub mod upgrade;
 mod wait_queue;
 pub mod watch;
 mod watch_admission;
+mod watch_memory;
 
 pub use wait_queue::WAITER_LEASE_SECONDS;

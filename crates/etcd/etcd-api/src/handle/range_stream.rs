@@ -13,12 +13,12 @@ use quorate_etcd_kv::{
     check,
 };
 use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
-use quorate_rpc::admission::{Charge, Permit};
+use quorate_rpc::admission::{Charge, Permit, Reservation};
 use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
-    admission::long_work::Paced,
+    admission::long_work::{ANSWER_COPIES, Paced},
     backend::ServerError,
     front::{Front, layers, stream_work::StreamWork},
     sites::KeyRead,
@@ -54,6 +54,7 @@ pub async fn range_stream(
         pieces: StreamWork::repeatable(pieces, |it, budget| {
             Ok((it.advance(budget)?, it.held_bytes()))
         }),
+        whole: (request.sort_target != 0).then(|| front.connection.account.reservation()),
         keys: (request.key, request.range_end),
         charge: front.connection.account.charge(0),
         _open: open,
@@ -80,8 +81,10 @@ pub struct RangeChunks {
     pieces: StreamWork<RangeStream, (StreamStep, usize)>,
     /// The key and range end, which the caller must be permitted to read at each chunk.
     keys: (Bytes, Bytes),
-    /// The memory charge for the current chunk. A range with a sort target is one chunk.
+    /// The memory charge for the current chunk.
     charge: Charge,
+    /// A range with a sort target is one chunk, which reserves its memory as it grows.
+    whole: Option<Reservation>,
     _open: Permit,
 }
 
@@ -98,7 +101,13 @@ impl Stream for RangeChunks {
         let this = &mut *self;
         loop {
             let (step, held_bytes) = ready!(this.pieces.poll_slice(&this.front, cx))?;
-            this.charge.set(held_bytes);
+            if let Some(memory) = &mut this.whole {
+                this.front.check_read_bytes(held_bytes)?;
+                let bytes = held_bytes.saturating_sub(CHUNK_BYTES).saturating_mul(ANSWER_COPIES);
+                memory.try_set(bytes).map_err(|cause| this.front.lacks_memory(cause))?;
+            }
+            let is_reserved = this.whole.is_some();
+            this.charge.set(if is_reserved { held_bytes.min(CHUNK_BYTES) } else { held_bytes });
             return Poll::Ready(match step {
                 StreamStep::Working => continue,
                 StreamStep::Ended => None,

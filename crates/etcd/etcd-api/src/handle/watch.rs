@@ -26,7 +26,9 @@ use quorate_etcd_kv::{
     ReadError,
     watch::{EventPart, StreamId, WatchMessage, WatchStream},
 };
-use quorate_etcd_proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
+use quorate_etcd_proto::etcdserverpb::{
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+};
 use quorate_etcd_proto::mvccpb::Event;
 use quorate_probe::injected;
 use quorate_rpc::{
@@ -36,7 +38,10 @@ use quorate_rpc::{
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
-use super::watch_admission::{cancel_forbidden, refusal, report_refusal};
+use super::{
+    watch_admission::{cancel_forbidden, refusal, report_refusal},
+    watch_memory::{NO_MEMORY, RevisionMemory, WatcherBytes, report_oversized},
+};
 use crate::{
     HandlerBug,
     admission::{
@@ -60,17 +65,6 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The maximum number of requests read before their responses are sent.
 const REQUESTS_AT_ONCE_MAX: usize = 64;
-
-/// The memory charged per stream on top of its call, and per watcher on top of its keys.
-const STREAM_BYTES: usize = 4 << 10;
-const WATCHER_BYTES: usize = 512;
-
-/// An upper bound on the bytes of the keys that a stream watches.
-#[derive(Default)]
-struct WatchedBytes {
-    all: usize,
-    longest: usize,
-}
 
 /// A stream that a reader has. It is closed if its session has ended meanwhile.
 struct LentStream {
@@ -125,7 +119,8 @@ pub struct WatchSession<R> {
     permitted_at: u64,
     /// The caller's login has ended, and the stream ends after the responses that are ready.
     is_logged_out: bool,
-    watched: WatchedBytes,
+    watched: WatcherBytes,
+    memory: RevisionMemory,
     /// The memory charge for its watchers and the ready responses, without the values that those
     /// share.
     charge: Charge,
@@ -163,8 +158,9 @@ impl<R> WatchSession<R> {
             progress: None,
             permitted_at: 0,
             is_logged_out: false,
-            watched: WatchedBytes::default(),
-            charge: front.connection.account.charge(STREAM_BYTES),
+            watched: WatcherBytes::default(),
+            memory: RevisionMemory::default(),
+            charge: front.connection.account.charge(WatcherBytes::default().of(0)),
             pair_charges: Vec::new(),
         }
     }
@@ -261,13 +257,8 @@ where
     }
 
     fn take_request(&mut self, request: &WatchRequest) {
-        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
-            let bytes = create.key.len() + create.range_end.len();
-            self.watched.all += bytes;
-            self.watched.longest = self.watched.longest.max(bytes);
-        }
         if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
-            && let Some(reason) = refusal(&self.front, create)
+            && let Some(reason) = refusal(&self.front, create).or_else(|| self.reserve(create))
             && let Some(stream) = &mut self.stream
         {
             return self.front.backend.watches().with_hub(|hub| stream.refuse(hub, &reason));
@@ -300,6 +291,16 @@ where
         }
     }
 
+    /// Reserves the memory of a new watcher. Returns the reason for its refusal if there is none.
+    fn reserve(&mut self, create: &WatchCreateRequest) -> Option<String> {
+        let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
+        (!self.watched.try_add(&self.front, watchers, create)).then(|| {
+            self.front.metrics.hit("watcher_bytes");
+            report_refusal(&self.front, RefusalKind::TooMany, create, NO_MEMORY);
+            NO_MEMORY.to_owned()
+        })
+    }
+
     fn update_charge(&mut self) {
         let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
         if let Some(stream) = self.stream.as_ref().filter(|_| self.held_watchers > watchers) {
@@ -310,10 +311,9 @@ where
                 stream.living_watchers(),
             );
         }
-        self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
         let events: usize = self.ready.iter().map(|message| message.parts().len()).sum();
         let ready = self.ready.capacity() * size_of::<WatchMessage>() + events * size_of::<Event>();
-        self.charge.set(STREAM_BYTES + watchers * WATCHER_BYTES + self.watched.all + ready);
+        self.charge.set(self.watched.recount(watchers) + ready);
     }
 
     /// Notifies the watchers when a progress interval has elapsed. Returns whether one has.
@@ -405,7 +405,12 @@ where
     fn keep(&mut self, polled: Polled) -> Result<(), ServerError> {
         let (messages, outcome) = polled;
         outcome?;
-        let Some(stream) = &self.stream else { return Ok(()) };
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        self.memory.shrink(stream);
+        if let Some(oversized) = stream.take_oversized() {
+            report_oversized(&self.front, &oversized);
+            self.summary.note_watchers(stream);
+        }
         let watches = self.front.backend.watches();
         self.ready.extend(messages);
         if self.ready.is_empty() {
@@ -467,6 +472,7 @@ impl<R> Paced for WatchSession<R> {
     fn sending(&mut self) {
         self.turns.leave();
         self.reader.leave();
+        self.memory.leave();
     }
 }
 
@@ -516,6 +522,13 @@ where
         self.woken |= asked || due || self.slot.take(cx);
         if let Some(reason) = self.slot.end.get() {
             return Poll::Ready(Some(Err(ServerError::CatchingUp((*reason).to_owned()).into())));
+        }
+        if let Some(stream) = &mut self.stream
+            && self.memory.poll(&self.front, stream, cx).is_pending()
+        {
+            self.turns.leave();
+            self.reader.leave();
+            return Poll::Pending;
         }
         let reads_history = self.stream.as_ref().is_some_and(WatchStream::reads_history);
         if !reads_history {

@@ -42,10 +42,6 @@ pub struct Watches {
     watchers_max: u64,
 }
 
-/// The limit on the unsent bytes of all streams. Beyond it, those that hold most take only one
-/// revision at a time.
-const HELD_BYTES_MAX: u64 = 64 << 20;
-
 /// The number of keys of one revision that are matched against the watchers per lock of the hub.
 const SURVEY_KEYS_MAX: usize = 32 << 10;
 
@@ -66,7 +62,7 @@ impl Watches {
     /// A hub over a store at `revision`.
     pub fn new(revision: i64, limits: WatchLimits) -> Self {
         Self {
-            shares: Shares::new(HELD_BYTES_MAX, limits.pull_bytes_max as u64),
+            shares: Shares::new(limits.held_bytes_max as u64, limits.pull_bytes_max as u64),
             watchers: Mutex::default(),
             watchers_max: limits.watchers_max as u64,
             hub: Mutex::new(WatchHub::new(revision, limits)),

@@ -45,7 +45,11 @@ struct Client {
 impl Member {
     /// A member with 100 KB at the keys `a` to `d`, which answers no write.
     fn new(limits: Limits) -> Self {
-        let server = Memory::new(WatchLimits::default());
+        Self::watching_within(WatchLimits::default(), limits)
+    }
+
+    fn watching_within(watch_limits: WatchLimits, limits: Limits) -> Self {
+        let server = Memory::new(watch_limits);
         let metrics = Arc::default();
         for key in ["a", "b", "c", "d"] {
             server.apply(&Command::Put(put(key, 100_000))).unwrap();
@@ -148,7 +152,7 @@ async fn whatever_a_connection_holds_counts_against_one_budget() {
         [UPGRADE.as_bytes(), b"\r\n\x81\xff\0\0\0\0\0\x10\0\0\0\0\0\0", &vec![b' '; 300_000]];
     for (what, said) in [
         ("open calls", calls(0, 40, PUT, &[])),
-        ("requests that wait", calls(0, 4, PUT, &framed(&put("k", 100_000)))),
+        ("requests that wait", calls(0, 2, PUT, &framed(&put("k", 150_000)))),
         ("answers without a window", calls(0, 4, RANGE, &get)),
         ("answers in the library", calls(1 << 20, 4, RANGE, &get)),
         ("unread requests", calls(0, 1, WATCH, &[watch(b"k", 0), vec![0; 600_000]].concat())),
@@ -348,12 +352,8 @@ async fn a_read_that_is_made_whole_has_a_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_streamed_range_with_a_sort_target_counts_while_it_is_made() {
-    let member = Member::new(Limits {
-        client_bytes_max: BUDGET_BYTES,
-        slice_steps: 10,
-        ..Limits::default()
-    });
+async fn streamed_range_with_a_sort_target_is_refused_beyond_its_memory() {
+    let usual = Limits { slice_steps: 10, ..Limits::default() };
     // All values are read for an answer without any.
     let keys = RangeRequest {
         key: "a".into(),
@@ -362,7 +362,84 @@ async fn a_streamed_range_with_a_sort_target_counts_while_it_is_made() {
         keys_only: true,
         ..RangeRequest::default()
     };
-    let _client =
-        member.hear(&calls(1 << 20, 1, "/etcdserverpb.KV/RangeStream", &framed(&keys))).await;
-    assert_eq!(member.hits("client_bytes"), 1);
+    for (limit, limits) in [
+        ("read_bytes", Limits { read_bytes_max: 150_000, ..usual.clone() }),
+        ("memory", Limits { pool_bytes: 400_000, ..usual }),
+    ] {
+        let member = Member::new(limits);
+        let path = "/etcdserverpb.KV/RangeStream";
+        let _client = member.hear(&calls(1 << 20, 1, path, &framed(&keys))).await;
+        assert_eq!([limit, "client_bytes"].map(|it| member.hits(it)), [1, 0], "{limit}");
+    }
+}
+
+/// A transaction that reads the member's 400 KB `times` times.
+fn reads(times: usize) -> Vec<u8> {
+    let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..RangeRequest::default() };
+    let success = vec![RequestOp { request: Some(Request::RequestRange(all)) }; times];
+    let txn = framed(&TxnRequest { success, ..TxnRequest::default() });
+    calls(1 << 22, 1, "/etcdserverpb.KV/Txn", &txn)
+}
+
+#[tokio::test(start_paused = true)]
+async fn buffered_read_waits_for_memory_or_is_refused_if_it_can_never_fit() {
+    let member = Member::new(Limits {
+        pool_bytes: 4 << 20,
+        range_kept_bytes_max: 1,
+        answer_bytes_max: 2 << 20,
+        slice_steps: 10,
+        ..Limits::default()
+    });
+    assert!(member.hear(&reads(5)).await.read_all().await.len() < 1_000);
+    assert_eq!(member.hits("memory"), 1);
+    let mut slow = member.hear(&reads(3)).await;
+    let mut waiting = member.hear(&reads(3)).await;
+    assert!(waiting.read_all().await.len() < 1_000);
+    assert!(slow.read_all().await.len() > 1_200_000);
+    timeout(Duration::from_secs(1), std::future::pending::<()>()).await.unwrap_err();
+    assert!(waiting.read_all().await.len() > 1_200_000);
+    assert_eq!(["memory", "client_bytes"].map(|it| member.hits(it)), [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_whose_response_gets_no_memory_is_not_proposed() {
+    let member =
+        Member::new(Limits { pool_bytes: 1 << 20, answer_bytes_max: 1 << 20, ..<_>::default() });
+    let all = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
+    let path = "/etcdserverpb.KV/DeleteRange";
+    let _client = member.hear(&calls(1 << 20, 1, path, &framed(&all))).await;
+    assert_eq!((member.hits("memory"), member.load("proposals").used), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn watchers_beyond_their_memory_are_refused_and_the_connection_stays() {
+    for watches in [watch(b"k", 0).repeat(600), watch(&[b'k'; 10_000], 0).repeat(14)] {
+        let member = Member::new(Limits {
+            client_bytes_max: BUDGET_BYTES,
+            watcher_bytes_max: BUDGET_BYTES as u64 / 2,
+            ..Limits::default()
+        });
+        let mut client = member.hear(&calls(1 << 20, 1, WATCH, &watches)).await;
+        assert!(client.read_all().await.contains("memory limit"));
+        assert_eq!(member.hits("client_bytes"), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_of_a_deletion_gets_its_memory_or_is_canceled() {
+    for (pool_bytes, is_canceled) in [(1 << 20, false), (600_000, true)] {
+        let limits = Limits { pool_bytes, ..Limits::default() };
+        let member = Member::watching_within(limits.watches(), limits);
+        let [key, range_end] = ["a", "z"].map(bytes::Bytes::from);
+        let create = WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
+        let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut client = member.hear(&calls(1 << 20, 1, WATCH, &framed(&watch))).await;
+        let all = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
+        member.server.apply(&Command::DeleteRange(all)).unwrap();
+        let heard = client.read_all().await;
+        assert_eq!(heard.contains("memory limit"), is_canceled);
+        assert_eq!(heard.len() < 400_000, is_canceled);
+        assert_eq!(member.hits("watch_revision_bytes"), u64::from(is_canceled));
+        assert_eq!(member.hits("client_bytes"), 0);
+    }
 }

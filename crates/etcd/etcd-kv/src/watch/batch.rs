@@ -8,6 +8,7 @@ use quorate_etcd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use super::{
     CATCH_UP_REVISIONS_MAX, History, WatchLimits, WatchMessage,
     encoded::{Built, EncodedEvents, EventId},
+    oversized::Excess,
     watcher::Watcher,
 };
 use crate::{ReadError, RevisionEvents};
@@ -49,6 +50,8 @@ pub(super) struct Responses<'a, H: ?Sized> {
     pub(super) bytes: usize,
     /// The part of `bytes` in previous values.
     previous_bytes: usize,
+    /// Set when a watcher's events of one revision were too large. The poll ends there.
+    pub(super) excess: Option<Excess>,
 }
 
 impl<'a, H: History + ?Sized> Responses<'a, H> {
@@ -68,10 +71,12 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
             done: answers.into_iter().map(Into::into).collect(),
             bytes: 0,
             previous_bytes: 0,
+            excess: None,
         }
     }
 
     /// Adds the events of one revision for `watcher`; `matching` are positions in its events.
+    /// Returns whether they fit `WatchLimits::revision_bytes_max`. Nothing is added otherwise.
     ///
     /// # Errors
     /// The history's, while reading previous values. Nothing is added then.
@@ -81,11 +86,11 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         watcher: &mut Watcher,
         revision: &RevisionEvents,
         matching: impl Iterator<Item = usize> + Clone,
-    ) -> Result<(), ReadError> {
+    ) -> Result<bool, ReadError> {
         let matching = matching.filter_map(|at| Some((at, revision.events.get(at)?)));
         let mut wanted = matching.filter(|(_, event)| watcher.wants(event)).peekable();
         if wanted.peek().is_none() {
-            return Ok(());
+            return Ok(true);
         }
         if self.open.get(&id).is_some_and(|batch| batch.is_full(&self.limits)) {
             self.close(id, watcher.fragment);
@@ -111,8 +116,19 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
             })
         };
         // Only previous values can fail, so all are read before the first event is added.
-        if watcher.prev_kv {
-            wanted.clone().skip(1).try_for_each(|(at, event)| build_once(at, event).map(drop))?;
+        if wanted.clone().nth(1).is_some() {
+            let mut bytes = 0;
+            for (at, event) in wanted.clone() {
+                bytes += if watcher.prev_kv {
+                    build_once(at, event)?.bytes
+                } else {
+                    event.kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len())
+                };
+                if bytes > self.limits.revision_bytes_max {
+                    self.excess = Some(Excess { watch_id: id, revision: revision.revision });
+                    return Ok(false);
+                }
+            }
         }
         let mut events = wanted.map(|(at, event)| build_once(at, event));
         let first = events.next().transpose()?;
@@ -126,7 +142,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         batch.revisions += 1;
         batch.last_revision = revision.revision;
         watcher.quiet = false;
-        Ok(())
+        Ok(true)
     }
 
     /// Whether further watchers must wait for the next poll.

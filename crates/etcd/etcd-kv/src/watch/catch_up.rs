@@ -61,7 +61,7 @@ impl WatchStream {
         self.cancel_compacted(history.compact_revision(), responses);
         // A span may concern no watcher, so the bytes alone would not bound the work.
         let mut steps = Budget::new(self.limits.slice_steps.max(1));
-        while responses.bytes < budget_bytes.max(1) {
+        while responses.bytes < budget_bytes.max(1) && responses.excess.is_none() {
             if let Some(begun) = self.gathered_revision() {
                 return self.deliver_large(history, responses, begun);
             }

@@ -10,7 +10,7 @@ use std::{collections::VecDeque, sync::Arc};
 use quorate_etcd_proto::{NO_WATCH_ID, etcdserverpb::WatchResponse};
 
 use super::{
-    History, WatchHub, WatchMessage, WatchStream,
+    History, WatchHub, WatchLimits, WatchMessage, WatchStream,
     batch::{Responses, header},
     encoded::EventId,
     hub::Taken,
@@ -89,13 +89,15 @@ impl WatchStream {
         budget_bytes: usize,
     ) -> (Vec<WatchMessage>, Result<(), ReadError>) {
         let shared = self.shared.upgrade().unwrap_or_default();
+        let limits = WatchLimits { revision_bytes_max: self.revision_bytes_max(), ..self.limits };
         let mut responses =
-            Responses::new(history, &shared.encoded, self.limits, self.answers.drain(..));
+            Responses::new(history, &shared.encoded, limits, self.answers.drain(..));
         let share = if self.behind.is_empty() { budget_bytes } else { budget_bytes / 2 };
         self.prefetch(history, &responses, self.feed.iter(), share);
         let outcome = self
             .feed_in_step(&mut responses, share)
             .and_then(|()| self.catch_up(history, &shared.keys, &mut responses, budget_bytes));
+        self.handle_excess(&mut responses);
         let cursor = self.behind.first().map(|(cursor, _)| *cursor);
         self.unfinished.take_if(|kept| Some(kept.revision) != cursor);
         // The next pull fetches what is needed from the ring again. Memory held here while the
@@ -257,10 +259,10 @@ impl WatchStream {
             let Some((id, _)) = matching.first().copied() else { continue };
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             if watcher.position == position && revision.revision >= watcher.next {
-                if responses.has_read_enough() {
+                let places = matching.iter().map(|(_, at)| *at);
+                if responses.has_read_enough() || !responses.add(id, watcher, revision, places)? {
                     return Ok(false);
                 }
-                responses.add(id, watcher, revision, matching.iter().map(|(_, at)| *at))?;
                 watcher.pass(id, revision.revision, &mut self.behind);
             }
         }
@@ -288,7 +290,9 @@ impl WatchStream {
             let mut matching: Vec<usize> = watcher.keys.among(&by_key).collect();
             matching.sort_unstable();
             count += matching.len();
-            responses.add(*id, watcher, revision, matching.into_iter())?;
+            if !responses.add(*id, watcher, revision, matching.into_iter())? {
+                return Ok(false);
+            }
             watcher.pass(*id, revision.revision, &mut self.behind);
         }
         Ok(true)

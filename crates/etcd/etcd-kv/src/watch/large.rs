@@ -11,6 +11,7 @@ use super::{
     History, WatchLimits, WatchMessage, WatchStream,
     batch::{Responses, header},
     encoded::replacing,
+    oversized::Excess,
 };
 use crate::{Budget, ChangeSearch, KeyRange, LargeRevision, ReadError};
 
@@ -80,11 +81,16 @@ impl WatchStream {
             let next = self.behind.first().filter(|(cursor, _)| *cursor == revision.revision);
             let begin = || next.map(|(_, id)| Box::new(Gathering::new(*id, revision)));
             let Some(mut gathering) = self.gathering.take().or_else(begin) else { break };
-            if !self.gather(history, &mut gathering, budget)? {
+            let is_complete = self.gather(history, &mut gathering, budget)?;
+            let id = gathering.watch_id;
+            if gathering.bytes > self.revision_bytes_max() {
+                responses.excess = Some(Excess { watch_id: id, revision: revision.revision });
+                break;
+            }
+            if !is_complete {
                 self.gathering = Some(gathering);
                 continue;
             }
-            let id = gathering.watch_id;
             let Some(watcher) = self.watchers.get_mut(&id) else { break };
             watcher.quiet &= gathering.bytes == 0;
             watcher.pass(id, revision.revision, &mut self.behind);

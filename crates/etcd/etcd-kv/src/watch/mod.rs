@@ -28,6 +28,10 @@
 //! watchers that it concerns fall behind and gather their events from history, a slice in each
 //! poll.
 //!
+//! A watcher's events of one revision are held whole. Beyond [`WatchLimits::unreserved_bytes_max`]
+//! the stream first [asks for memory](WatchStream::wants_memory), and beyond
+//! [`WatchLimits::revision_bytes_max`] the watcher is canceled.
+//!
 //! ## What a client may rely on
 //! `created` comes before events. Events of one watcher are ordered by revision, none is missing,
 //! none comes twice, and all events of a revision come in one response (or in marked fragments if
@@ -44,7 +48,8 @@
 //! 3. After [`WatchStream::pull`] and [`WatchStream::poll`], send, and repeat while
 //!    [`WatchStream::has_more`].
 //! 4. Stop reading requests while [`WatchStream::is_congested`].
-//! 5. Give the stream back with [`WatchHub::close`].
+//! 5. If [`WatchStream::wants_memory`], reserve that, and call [`WatchStream::grant_memory`].
+//! 6. Give the stream back with [`WatchHub::close`].
 //!
 //! A poll reads at most one span of history, whatever it finds there, so it is short;
 //! [`WatchStream::reads_history`] says beforehand whether it does. A server with too many slow
@@ -69,6 +74,7 @@ mod interval_tree;
 mod key_index;
 mod large;
 mod message;
+mod oversized;
 mod range_index;
 mod ring;
 mod stream;
@@ -86,6 +92,7 @@ pub use self::{
     encoded::is_shared_encoded,
     hub::{StreamId, WatchHub, WatchStats},
     message::{EventPart, WatchMessage},
+    oversized::Oversized,
     stream::WatchStream,
 };
 pub use crate::mvcc::history::ChangeId;
@@ -127,6 +134,14 @@ pub struct WatchLimits {
     pub revision_events_max: usize,
     /// The same for the bytes of previous values that a poll reads.
     pub previous_bytes_max: usize,
+    /// Most bytes of one watcher's events of one revision, unless it has only one. A watcher with
+    /// more is canceled.
+    pub revision_bytes_max: usize,
+    /// Most such bytes that are built before the caller has reserved memory.
+    pub unreserved_bytes_max: usize,
+    /// Most unsent bytes of all streams. Beyond it, the caller lets those that hold most take only
+    /// one revision at a time.
+    pub held_bytes_max: usize,
     /// Most changes of a revision that is handled in one step; at least 1. A larger one is read in
     /// slices.
     pub revision_changes_max: usize,
@@ -174,6 +189,9 @@ impl Default for WatchLimits {
             fragment_bytes: FRAGMENT_BYTES,
             revision_events_max: 1 << 16,
             previous_bytes_max: 16 << 20,
+            revision_bytes_max: usize::MAX,
+            unreserved_bytes_max: usize::MAX,
+            held_bytes_max: 64 << 20,
             revision_changes_max: 8 * 1024,
             slice_steps: 4_000,
             watchers_max: 2 << 20,

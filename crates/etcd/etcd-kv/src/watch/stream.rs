@@ -17,6 +17,7 @@ use super::{
     batch::header,
     hub::SharedWork,
     large::Gathering,
+    oversized::{Memory, Oversized},
     range_index::{KeySet, RangeIndex},
     watcher::{Position, Watcher},
 };
@@ -62,6 +63,8 @@ pub struct WatchStream {
     /// The events that one of the watchers behind has gathered so far from a large revision, at
     /// which its cursor stays.
     pub(super) gathering: Option<Box<Gathering>>,
+    pub(super) memory: Memory,
+    pub(super) oversized: Option<Box<Oversized>>,
     pub(super) behind: BTreeSet<(i64, i64)>,
     /// Watchers that were created before the revision they start at, by that revision.
     ahead: BTreeSet<(i64, i64)>,
@@ -93,6 +96,8 @@ impl WatchStream {
             recent: Vec::new(),
             unfinished: None,
             gathering: None,
+            memory: Memory::Unreserved,
+            oversized: None,
             behind: BTreeSet::new(),
             ahead: BTreeSet::new(),
             living: 0,

@@ -12,6 +12,7 @@ mod engine;
 mod extensions;
 mod features;
 mod lower_limits;
+mod memory;
 mod settings;
 
 #[cfg(feature = "mutants")]

@@ -2,12 +2,16 @@
 //!
 //! It is read once, at the start. On systems other than Linux it is unknown, and nothing is fitted.
 //!
-//! Sources: cgroups(7), and `proc_pid_mountinfo(5)`.
+//! A container sees only its own cgroup. Version 1 tells it the least limit above that too, in
+//! `memory.stat`. Version 2 has no such field.
+//!
+//! Sources: cgroups(7), `proc_pid_mountinfo(5)`, and the kernel's `cgroup-v1/memory.rst`, 5.2.
 
 use std::{
     fs,
     path::{Path, PathBuf},
     sync::OnceLock,
+    thread,
 };
 
 use quorate_etcd_member::ServerConfig;
@@ -23,7 +27,7 @@ pub fn on_small_memory(stop_retaining: fn()) {
     STOP_RETAINING.get_or_init(|| stop_retaining);
 }
 
-/// `config` with caches that fit the memory of this process.
+/// `config` with bounds that fit the memory of this process.
 pub(super) fn fit(config: &ServerConfig) -> ServerConfig {
     fit_to(config, limit_bytes(&|path| fs::read_to_string(path).ok()))
 }
@@ -33,8 +37,26 @@ fn fit_to(config: &ServerConfig, limit_bytes: Option<usize>) -> ServerConfig {
     if let Some(stop_retaining) = STOP_RETAINING.get().filter(|_| limit_bytes < SMALL_LIMIT_BYTES) {
         stop_retaining();
     }
-    tracing::info!(limit_bytes, "the caches are sized for this much memory");
-    config.clone().within_memory(limit_bytes)
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let needed_bytes = config.least_memory_bytes(cores);
+    if needed_bytes > limit_bytes {
+        tracing::warn!(
+            limit_bytes,
+            needed_bytes,
+            "the settings need more memory than the limit: raise it, or lower the sizes in flags"
+        );
+    }
+    let config = config.clone().within_memory(limit_bytes, cores);
+    let limits = &config.limits;
+    tracing::info!(
+        limit_bytes,
+        client_bytes = limits.client_bytes_max,
+        connections = limits.connections_max,
+        leases = limits.leases_max,
+        client_threads = if config.client_threads == 0 { cores } else { config.client_threads },
+        "the member is sized for this much memory"
+    );
+    config
 }
 
 /// Returns the text of a file, if it can be read.
@@ -45,8 +67,20 @@ fn limit_bytes(read: Read<'_>) -> Option<usize> {
     let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
     let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups)).flatten();
     // A cgroup without a limit has `max` there, or in version 1 a huge number.
-    let limits = files.filter_map(|file| read(&file)?.trim().parse().ok());
+    let limits = files.filter_map(|file| limit_in(&read(&file)?));
     limits.chain(machine_bytes(read)).min()
+}
+
+/// The limit in the text of one of the [`limit_files`].
+fn limit_in(text: &str) -> Option<usize> {
+    let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
+}
+
+/// Decodes a path of `mountinfo`, which has four characters in octal.
+fn unescape(path: &str) -> String {
+    let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
+    escapes.iter().fold(path.to_owned(), |path, (escape, plain)| path.replace(escape, plain))
 }
 
 fn machine_bytes(read: Read<'_>) -> Option<usize> {
@@ -63,17 +97,19 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     // Version 2 lists no controller for a process.
     let (controller, names): (_, &[&str]) = match *kind.split(' ').collect::<Vec<_>>() {
         ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
-        ["cgroup", .., options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
+        ["cgroup", .., options] if has(options, "memory") => {
+            ("memory", &["memory.limit_in_bytes", "memory.stat"])
+        }
         _ => return None,
     };
     let group = groups.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         has(controllers, controller).then_some(Path::new(path))
     })?;
-    let mut fields = place.split(' ').skip(3);
+    let mut fields = place.split(' ').skip(3).map(unescape);
     // A container has only its own part of the hierarchy mounted.
     let group = group.strip_prefix(fields.next()?).ok()?;
-    let mount_point = Path::new(fields.next()?);
+    let mount_point = PathBuf::from(fields.next()?);
     let dirs = group.ancestors().map(|group| mount_point.join(group));
     Some(dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).collect())
 }
@@ -120,6 +156,16 @@ mod tests {
         ];
         assert_eq!(limit(mounts, groups, &files), Some(500));
         assert_eq!(limit(mounts, "4:memory:/docker/b\n", &files), Some(1_024_000));
+    }
+
+    #[test]
+    fn memory_limit_of_version_1_is_found_above_a_container() {
+        let mounts = r"2 0 0:2 /task\134x2d1/a /c\040g ro - cgroup cgroup rw,memory";
+        let files = [
+            ("/c g/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("/c g/memory.stat", "rss 1\nhierarchical_memory_limit 400\ntotal_rss 2\n"),
+        ];
+        assert_eq!(limit(mounts, r"4:memory:/task\x2d1/a", &files), Some(400));
     }
 
     #[test]

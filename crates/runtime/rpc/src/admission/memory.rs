@@ -152,7 +152,7 @@ impl MemoryBudget {
         self.bytes_max.min(left.max(self.pool_bytes / 4))
     }
 
-    /// The most that all reservations may have now. They leave a quarter of the pool to new charges,
+    /// The most that all reservations may have now. They leave a quarter of the pool to charges,
     /// so that they get no connection closed.
     pub(super) fn reservable_bytes(&self) -> usize {
         (self.pool_bytes / 4 * 3).saturating_sub(self.held_bytes())

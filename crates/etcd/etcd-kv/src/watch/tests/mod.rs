@@ -475,3 +475,47 @@ fn previous_values_are_read_for_some_watchers_at_a_time() {
     world.delete("a");
     assert_eq!([(); 4].map(|()| world.poll_once(&mut stream, usize::MAX).len()), [2, 2, 1, 0]);
 }
+
+/// Four keys of 100 bytes are deleted at revision 6, in one step or as a large revision. Watcher
+/// 0 wants their previous values, and watcher 1 does not.
+fn deletion_of_four(limits: WatchLimits, revision_changes_max: usize) -> (World, WatchStream) {
+    let mut world = World::new(WatchLimits { revision_changes_max, ..limits });
+    let mut stream = world.hub.open();
+    let keys = ["a", "b", "c", "d"];
+    for key in keys {
+        world.put(key, &"x".repeat(100));
+    }
+    world.watch(&mut stream, &WatchCreateRequest { prev_kv: true, ..on("a", "z", 0) });
+    world.watch(&mut stream, &on("a", "z", 0));
+    world.write(&keys.map(|key| (key, None)));
+    (world, stream)
+}
+
+#[test]
+fn revision_that_can_never_fit_cancels_only_its_watcher() {
+    for changes_max in [2, 100] {
+        let limits = WatchLimits { revision_bytes_max: 300, ..WatchLimits::default() };
+        let (mut world, mut stream) = deletion_of_four(limits, changes_max);
+        let responses = world.drain(&mut stream);
+        assert_eq!(story(&responses), ["canceled 0 @5", "events 1 @6: -a -b -c -d"]);
+        assert!(responses[0].cancel_reason.contains("revision 6 need more than 300 bytes"));
+        assert!(stream.take_oversized().is_some());
+        assert_eq!(world.hub.stats().watchers, 1);
+    }
+}
+
+#[test]
+fn heavy_revision_waits_for_its_memory() {
+    for changes_max in [2, 100] {
+        let limits =
+            WatchLimits { revision_bytes_max: 900, unreserved_bytes_max: 300, ..<_>::default() };
+        let (mut world, mut stream) = deletion_of_four(limits, changes_max);
+        assert!((0..5).all(|_| world.poll_once(&mut stream, usize::MAX).is_empty()));
+        assert_eq!(stream.wants_memory(), Some(900));
+        stream.grant_memory();
+        assert!(stream.unused_grant_bytes() > 0);
+        let events = ["events 0 @6: -a -b -c -d", "events 1 @6: -a -b -c -d"];
+        assert_eq!(story(&world.drain(&mut stream)), events);
+        assert_eq!((stream.wants_memory(), stream.unused_grant_bytes()), (None, 0));
+    }
+}

@@ -34,7 +34,6 @@ use quorate_bft::{self as bft, REQUEST_BYTES_MAX, protocol::liars_tolerated};
 use quorate_etcd_api::{
     backend::ServerError, metrics::Metrics, open_views::STREAMS_SPARED, watches::Watches,
 };
-use quorate_etcd_kv::watch::WatchLimits;
 use quorate_etcd_member::{AutoCompactor, ServerConfig};
 use quorate_host::{milliseconds, nanoseconds, wall_clock_ms};
 use quorate_keys::signing::MemberKeys;
@@ -186,7 +185,10 @@ impl BftNode {
             metrics,
             peers,
             started: Instant::now(),
-            watches: Arc::new(Watches::new(reader.revision(), WatchLimits::default())),
+            watches: Arc::new(Watches::new(
+                reader.revision(),
+                config.limits.watches().within(config.cache_budget.watches),
+            )),
             reader: ArcSwap::from_pointee(reader),
             views: Arc::default(),
             published: Mutex::new(published),

@@ -65,7 +65,7 @@ fn memory_of_a_burst_leaves_the_caches() {
 #[test]
 fn memory_of_a_burst_stays_within_the_budget() {
     let mut world = World::default();
-    let mut config = config("a").within_memory(0);
+    let mut config = config("a").within_memory(0, 1);
     config.cache_budget.key_cache = 0;
     let (member, front) = world.start(&config, &disk(4096)).unwrap();
     fill(&mut world, &member, &front);
