@@ -11,6 +11,9 @@ use crate::{errors::EtcdError, front::Front};
 /// The limit on comparisons and operations in a transaction, including nested ones, unless
 /// `--max-txn-ops` allows a single transaction more.
 const OPERATIONS_MAX: usize = 65_536;
+/// Decoded, they take at most this fraction of the memory of all connections. Their responses and
+/// events take several times as much.
+const DECODED_PART: usize = 8;
 
 /// The fields of `TxnRequest`: comparisons, then the two lists of operations.
 const COMPARE: u32 = 1;
@@ -26,7 +29,8 @@ enum Refusal {
 
 /// The memory that the lists of this encoded transaction take once decoded.
 pub(super) fn decoded_bytes(front: &Front, txn: &[u8]) -> Result<usize, Status> {
-    let most = OPERATIONS_MAX.max(front.settings.max_txn_ops.saturating_mul(3));
+    let fitting = front.settings.limits.client_bytes_max / DECODED_PART / size_of::<RequestOp>();
+    let most = OPERATIONS_MAX.min(fitting).max(front.settings.max_txn_ops.saturating_mul(3));
     let mut left = most;
     match count(txn, front.settings.limits.txn_depth_max.min(TXN_DEPTH_MAX), &mut left) {
         Ok(()) => Ok((most - left) * size_of::<RequestOp>()),

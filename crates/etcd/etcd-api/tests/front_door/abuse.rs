@@ -274,6 +274,14 @@ async fn the_head_of_a_request_is_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn transaction_that_would_decode_beyond_the_budget_is_refused() {
+    let member = Member::new(Limits { client_bytes_max: BUDGET_BYTES, ..Limits::default() });
+    let txn = message(0, &[0x12, 0].repeat(10_000));
+    let _client = member.hear(&calls(0, 1, "/etcdserverpb.KV/Txn", &txn)).await;
+    assert_eq!(["txn_size", "client_bytes"].map(|it| member.hits(it)), [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn transactions_are_measured_before_they_are_decoded() {
     let member = Member::new(Limits { txn_depth_max: 3, ..Limits::default() });
     let nested = |depth| {
