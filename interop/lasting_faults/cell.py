@@ -28,8 +28,8 @@ WRITES_MIN = 10
 PUTS_PER_STEP = 4
 # The ill member counts as serving if it has answered a call that began this shortly before the end.
 LAST_SECONDS = 5
-# A client that stays with the ill member loses a third of its puts. Half of that counts as staying.
-STAYING_SHARE = 1 / 6
+# A client that stays with the ill member loses a third of its puts, and one that has left it a few.
+STAYING_SHARE = 1 / 4
 
 
 def acknowledged_since(client: Client, moment: float) -> int:
