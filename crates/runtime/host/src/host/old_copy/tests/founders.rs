@@ -23,7 +23,8 @@ impl Guarded {
     /// Hears a statement that confirms this start.
     fn hear_founders(&self, founders: Vec<(NodeId, DirectoryId)>) {
         let known = Some(self.shown());
-        let statement = Statement { wants_reply: false, starts: starts(&[7]), known, founders };
+        let statement =
+            Statement { wants_reply: false, starts: starts(&[7]), known, founders, standing: None };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
     }
 
