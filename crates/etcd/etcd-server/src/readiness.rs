@@ -16,7 +16,7 @@
 //! disk has no room for its snapshot.
 //!
 //! A member that [pauses](crate::room) is not ready, and afterwards catches up in the same way. If
-//! it has served before, it still answers from its own state, as a member without a leader does.
+//! it has served before, it still answers from its own state while it is paused or knows no leader.
 //!
 //! Source: etcd serves clients once its own publish request is applied (`server/embed/serve.go`,
 //! `server/etcdserver/server.go`).
@@ -59,7 +59,9 @@ pub(crate) fn refuse_if_paused(shared: &Shared) -> Result<(), ServerError> {
 /// [`ServerError::CatchingUp`] when it does not in time; [`ServerError::TooManyRequests`] when
 /// too many requests wait already.
 pub(crate) async fn wait(shared: &Shared) -> Result<(), ServerError> {
-    if shared.readiness.serves() || shared.readiness.is_closed_after_serving() {
+    let cannot_catch_up =
+        || shared.readiness.is_closed() || shared.replica.status.leader().is_none();
+    if shared.readiness.serves() || (shared.readiness.has_served() && cannot_catch_up()) {
         return Ok(());
     }
     if shared.replica.snapshot_without_room().is_none()

@@ -147,9 +147,9 @@ impl Readiness {
         self.is_closed.load(SeqCst)
     }
 
-    /// Whether it was closed on a state that is no older than the member's start.
-    pub(crate) fn is_closed_after_serving(&self) -> bool {
-        self.is_closed() && self.has_served.load(SeqCst)
+    /// Whether it was ever closed on a state that is no older than the member's start.
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(SeqCst)
     }
 
     /// Has the member catch up again, as after a start.

@@ -270,6 +270,19 @@ fn member_redirects_from_the_moment_of_its_pause() {
 }
 
 #[test]
+fn member_that_resumes_without_a_majority_still_answers_from_its_state() {
+    let (mut cluster, [leader, other, full]) = serving(&ServerConfig::default());
+    pause(&mut cluster, full, FULL);
+    cluster.cut.insert(leader);
+    cluster.run_until(|cluster| !is_paused(cluster, full));
+    cluster.cut.insert(other);
+    let handle = cluster.handle(full);
+    cluster.run_until(|_| handle.status().leader.is_none());
+    cluster.wait(handle.ready()).unwrap();
+    assert!(!handle.serves());
+}
+
+#[test]
 fn member_that_is_behind_on_a_spent_disk_stays_paused() {
     let (mut cluster, [leader, down, full]) = serving(&ServerConfig::default());
     pause(&mut cluster, full, SPENT);
