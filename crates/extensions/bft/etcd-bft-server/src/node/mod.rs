@@ -178,6 +178,7 @@ impl BftNode {
             has_lost_records: false,
             time_ahead_ms: 0,
         };
+        let watch_limits = config.limits.watches().within(config.cache_budget.watches);
         let shared = Arc::new(Shared {
             config: config.clone(),
             keys,
@@ -185,10 +186,7 @@ impl BftNode {
             metrics,
             peers,
             started: Instant::now(),
-            watches: Arc::new(Watches::new(
-                reader.revision(),
-                config.limits.watches().within(config.cache_budget.watches),
-            )),
+            watches: Arc::new(Watches::new(reader.revision(), watch_limits)),
             reader: ArcSwap::from_pointee(reader),
             views: Arc::default(),
             published: Mutex::new(published),

@@ -497,7 +497,9 @@ impl OldCopyGuard {
         let parted_by = gate.parted_by.clone();
         drop(gate);
         // The statement by which such a peer takes this member back may be lost.
-        parted_by.into_iter().for_each(|peer| self.greet(peer));
+        for peer in parted_by {
+            self.greet(peer);
+        }
         for (peer, since, has_answered) in waits {
             // A peer that went back to an earlier release never answers.
             let may_be_mute = settings.answering_version.is_none() || !self.takes_statements(peer);

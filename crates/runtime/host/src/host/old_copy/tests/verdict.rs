@@ -86,7 +86,9 @@ fn no_committed_entry_is_given_up_for_a_return() {
 fn only_a_quorum_with_votes_can_replace_a_member() {
     let mut all = [1, 2, 3].map(|id| old(id, &[1], 1));
     for (at, is_enough) in [(1, false), (2, true)] {
-        all.iter_mut().for_each(|it| first(it).leader = Some(NodeId(2)));
+        for it in &mut all {
+            first(it).leader = Some(NodeId(2));
+        }
         all[at].is_old = false;
         let reports = seen_by_first(&all);
         assert_eq!(
