@@ -26,7 +26,6 @@ mod retirement;
 mod room;
 mod roster;
 mod routes;
-mod second_start;
 mod session_clock;
 mod signal;
 mod spare;
@@ -103,7 +102,6 @@ pub(crate) struct Process {
     reports: Mutex<Reports>,
     other_clusters: Mutex<OtherClusters>,
     old_copy: OldCopyGuard,
-    second_start: Mutex<second_start::SecondStart>,
     /// The removed nodes that are still in the first group, and since when these are the ones.
     leaving: Mutex<(Mono, BTreeSet<NodeId>)>,
     pub(crate) news: Arc<News>,
@@ -157,7 +155,6 @@ impl Process {
             calls: Calls::new(number),
             reports: Mutex::default(),
             other_clusters: Mutex::default(),
-            second_start: Mutex::default(),
             leaving: Mutex::default(),
             ended: Ended::default(),
             stops_async: Arc::default(),

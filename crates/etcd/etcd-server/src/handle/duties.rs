@@ -91,8 +91,7 @@ impl Subsystem for KeySpace {
         let Shared { config, metrics, replica, .. } = &*handle.0;
         examination::examine_key_space(&handle, metrics, None, report);
         let paused = crate::room::finding(&handle.0);
-        let old_copy = crate::shared::old_copy::own_finding(&handle.0.old_copy);
-        if paused.is_some() || old_copy.is_some() {
+        if paused.is_some() {
             // It ignores the leader, and does not catch up.
             report.findings.retain(|it| it.code != NO_LEADER.name && it.code != CATCHING_UP.name);
         }
@@ -112,17 +111,13 @@ impl Subsystem for KeySpace {
         // The remedy, a replacement, ends the finding.
         let members = handle.members();
         let losses = replica.losses_of(|lost| members.iter().any(|member| member.id == lost.0));
-        let mut old_peers = handle.0.old_copy.old_peers();
-        // Those that have gone on with a majority are not the ones to replace.
-        let [_, gone_on] = handle.0.old_copy.parted_peers();
-        old_peers.retain(|peer| !gone_on.contains(peer));
+        let old_peers = handle.0.old_copy.old_peers();
         let copies = members.iter().filter(|it| old_peers.contains(&NodeId(it.id))).map(|it| {
             format!("Member {} has started on an old copy of its data directory.", it.name)
         });
         let losses = losses.into_iter().chain(copies).map(|it| ENTRIES_LOST.finding(Warning, it));
         let foreign = crate::shared::old_copy::foreign_findings(&handle.0.old_copy);
-        let apart = foreign.chain(crate::shared::old_copy::parted_findings(&handle.0));
-        report.check("agreement of the logs", conflicts.chain(apart).chain(old_copy).chain(losses));
+        report.check("agreement of the logs", conflicts.chain(foreign).chain(losses));
         let restore = crate::unfinished_restore::findings(&handle.0);
         if !restore.is_empty() {
             report.check("the restore", restore);

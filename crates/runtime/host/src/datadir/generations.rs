@@ -27,10 +27,10 @@ const GENERATIONS_READ_BYTES: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Generation {
     /// Counts the starts, from 1.
-    pub(crate) start: u64,
+    start: u64,
     /// Drawn at that start.
     nonce: u64,
-    /// Counts the intervals since then in which the log was written under a leader.
+    /// Counts the intervals since then in which the log was written.
     pub(crate) step: u64,
     /// Proves to the directory that it has been here; 0 if there is no proof. It is no part of
     /// the generation's encoding.
@@ -178,25 +178,6 @@ impl Generations {
         let mut bytes = Vec::new();
         generation.encode(&mut bytes);
         Some(SipHasher24::new_with_keys(low, high).hash(&bytes))
-    }
-
-    /// Whether this directory has had a leader in a start that cannot have led to `other`.
-    pub(crate) fn has_run_apart_from(&self, other: Generation) -> bool {
-        self.own.iter().any(|it| it.step > 0 && it.start >= other.start && !it.is_same_start(other))
-    }
-
-    /// Counts `adopted` as reached, and goes on in a start whose number is above theirs and above
-    /// `overruled`. Only a member that has had a leader does that.
-    pub(crate) fn branch(&mut self, adopted: &[Generation], overruled: u64) {
-        let nonce = self.current().nonce.wrapping_add(1);
-        for later in adopted {
-            self.own.retain(|it| !it.is_same_start(*later) || it.step > later.step);
-            self.own.push(Generation { mac: 0, ..*later });
-        }
-        self.own.sort_by_key(|it| it.start);
-        let start = self.current().start.max(overruled).saturating_add(1);
-        self.own.push(Generation { start, nonce, step: 1, mac: 0 });
-        self.own.drain(..self.own.len().saturating_sub(STARTS_KEPT));
     }
 
     /// Counts a start.

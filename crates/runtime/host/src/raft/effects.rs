@@ -183,7 +183,6 @@ impl RaftLoop {
             let Some(replica) = self.replicas.get(&change.group) else { continue };
             if change.leader.is_some() && change.leader != replica.status.leader() {
                 self.host.observer.observe(Observed::LeaderChanged);
-                OldCopyGuard::of(&self.host).note_leader(change.group);
             }
             replica.status.set_role(now, &change);
             self.host.idleness.note_work();

@@ -45,7 +45,6 @@ mod hung_disk;
 mod inspect;
 mod log_outcomes;
 mod notices;
-mod old_copy;
 mod pause;
 mod screening;
 mod shutdown;
@@ -68,7 +67,7 @@ use crate::{
     bugs::Bug,
     datadir::{SYSTEM_GROUP, flight_files::Reason},
     env::{Observed, nanoseconds},
-    host::{ApplyInput, Floors, Host, OldCopyGuard, RaftInput, Replica},
+    host::{ApplyInput, Host, RaftInput, Replica},
     log::{HostLog, LogWriter},
     oneshot::WakeBatch,
     requests::Waiter,
@@ -101,8 +100,6 @@ pub struct RaftLoop {
     inspections: Inspections,
     erasures: Erasures,
     notices: Notices,
-    /// What this process may have promised and forgotten; empty unless it is an old copy.
-    floors: Floors,
     /// The group and the receiver of each message that could not be sent. The next round reports
     /// them to the node, so that a leader stops sending entries to an unreachable peer.
     unsent: BTreeSet<(GroupId, NodeId)>,
@@ -163,7 +160,7 @@ impl RaftLoop {
     ) -> Self {
         let log = LogWriter::new(log, host.makes(Bug::RaftReadsLog));
         let active = ActiveGroups::new(replicas.values(), &node);
-        let this = Self {
+        Self {
             host,
             node,
             log,
@@ -178,7 +175,6 @@ impl RaftLoop {
             inspections: Inspections::default(),
             erasures: Erasures::default(),
             notices: Notices::default(),
-            floors: Floors::new(),
             unsent: BTreeSet::new(),
             changes: BTreeMap::new(),
             changes_begun: 0,
@@ -194,9 +190,7 @@ impl RaftLoop {
             echoes: None,
             driver_applies: None,
             call_sync_thread: None,
-        };
-        OldCopyGuard::of(&this.host).note_first_logs(this.logs());
-        this
+        }
     }
 
     /// A view of the core of `group`.
@@ -392,9 +386,6 @@ impl RaftLoop {
             RaftInput::Event(NodeEvent::Peer { from, message }) if self.host.screen().is_some() => {
                 self.take_screened(now, from, message);
             }
-            RaftInput::Event(NodeEvent::Peer { from, message }) if !self.floors.is_empty() => {
-                self.take_above_floor(now, from, message);
-            }
             RaftInput::Event(NodeEvent::SnapshotReceived { group, from, term, snapshot }) => {
                 let received = snapshot.clone();
                 self.step(now, NodeEvent::SnapshotReceived { group, from, term, snapshot });
@@ -442,8 +433,6 @@ impl RaftLoop {
             RaftInput::Recording(group, waiter) => {
                 waiter.give(Ok(self.node.recording(group)), &mut WakeBatch::default());
             }
-            RaftInput::ShowLogs(answer) => self.show_logs(answer),
-            RaftInput::Floors(floors) => self.floors = floors,
             RaftInput::KeepRecording => self.keep_asked_recordings(),
             RaftInput::Stop => self.begin_to_stop(now),
         }

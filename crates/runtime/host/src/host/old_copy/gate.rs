@@ -15,7 +15,7 @@ const HELD_MESSAGE_BYTES: u64 = 256;
 /// Decides whose messages reach the groups.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
-    /// This is an old copy: no group gets a message.
+    /// This is an old copy: no group gets another message.
     pub(super) is_shut: bool,
     /// The peers that may know an earlier run, and have not confirmed this start.
     pub(super) awaited: BTreeMap<NodeId, Held>,
@@ -23,10 +23,6 @@ pub(super) struct Gate {
     pub(super) foreign: BTreeMap<NodeId, NodeId>,
     /// The peers that call this an old copy without a proof. Either they lie, or they are right.
     pub(super) accusers: BTreeSet<NodeId>,
-    /// The peers of a history that this member has left, together with a majority.
-    pub(super) parted: BTreeSet<NodeId>,
-    /// The peers that say so of this member.
-    pub(super) parted_by: BTreeSet<NodeId>,
 }
 
 impl Gate {
@@ -36,24 +32,6 @@ impl Gate {
             || !self.awaited.is_empty()
             || !self.foreign.is_empty()
             || !self.accusers.is_empty()
-            || !self.parted.is_empty()
-            || !self.parted_by.is_empty()
-    }
-
-    /// Whether the messages of `peer` are dropped.
-    pub(super) fn ignores(&self, peer: NodeId) -> bool {
-        self.is_shut
-            || self.foreign.contains_key(&peer)
-            || [&self.accusers, &self.parted, &self.parted_by].iter().any(|it| it.contains(&peer))
-    }
-
-    /// Forgets all members but `peers`.
-    pub(super) fn retain(&mut self, peers: &BTreeSet<NodeId>) {
-        self.awaited.retain(|peer, _| peers.contains(peer));
-        self.foreign.retain(|peer, _| peers.contains(peer));
-        for ignored in [&mut self.accusers, &mut self.parted, &mut self.parted_by] {
-            ignored.retain(|peer| peers.contains(peer));
-        }
     }
 }
 

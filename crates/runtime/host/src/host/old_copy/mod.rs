@@ -1,4 +1,4 @@
-//! Keeps a member that runs on an old copy of its directory from voting and acknowledging.
+//! Ends a member that runs on an old copy of its directory, before it votes or acknowledges.
 //!
 //! Raft assumes that votes and acknowledged entries are never forgotten. There are two witnesses to
 //! the contrary. A peer remembers the directory's generation, which covers all groups, as they
@@ -10,25 +10,18 @@
 //! older than a peer's membership, and refuse that peer. The peer then sends its *evidence* behind
 //! the handshake.
 //!
-//! A start is stored only if its process receives the member's messages. `dispute` decides what
-//! becomes of a member that a peer knows in a later state.
-//!
 //! A member whose peers may lie shows each generation with a MAC, under a secret that a copy has
-//! too. It believes only a generation that comes back with its MAC.
+//! too. It ends only for a generation that comes back with its MAC.
 //!
 //! A member that was wiped or restored again has forgotten too, and may begin a second cluster with
 //! the same ids. `founders` keeps the two apart.
 
-mod dispute;
 mod founders;
 mod gate;
-mod logs;
 mod record;
 mod statement;
 #[cfg(test)]
 mod tests;
-mod verdict;
-mod writer;
 
 use std::{
     collections::BTreeSet,
@@ -46,39 +39,29 @@ use anyhow::Context;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_node::PeerMessage;
-use quorate_raft::{Mono, NodeId};
+use quorate_raft::{GroupId, Mono, NodeId};
 
 use self::{
-    dispute::Dispute,
     founders::Founders,
     gate::{Gate, Held},
     record::Record,
-    statement::{Evidence, Standing},
-    verdict::Report,
-    writer::Writer,
+    statement::{Evidence, Statement},
 };
-pub(crate) use self::{
-    logs::{LogSummary, Logs},
-    statement::Statement,
-    verdict::Floors,
-};
-use super::{Host, RaftInput};
+use super::Host;
 use crate::{
-    bugs::Bug,
     datadir::{DataDirError, Generation, Generations, OwnerIds},
     env::nanoseconds,
-    queue::Source,
 };
 
 /// The least time between two steps of the generation. Each costs every member a synced file.
 const STEP_INTERVAL_NS: u64 = 2_000_000_000;
 
-/// This member's directory is an old copy, and the member has ended so that it can be replaced.
+/// This member's directory is an old copy. It may neither vote nor serve, and has to be replaced.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "{cause}. Put the directory back as it was when the member last ran, or run `quorate ctl \
-     member replace {member:x}`. If no majority is left for that, start all members, and run \
-     `quorate ctl doctor`"
+     member replace {member:x}`. If no majority is left for that, start the member with the newest \
+     data with --force-new-cluster"
 )]
 pub struct OldCopy {
     member: u64,
@@ -86,7 +69,7 @@ pub struct OldCopy {
     pub cause: String,
     /// The address of the peer that gave the evidence, if this member does not know that peer.
     pub caller_address: Option<String>,
-    /// Whether the evidence is durable, so that the next start has no vote.
+    /// Whether the evidence is durable, so that the next start is refused.
     pub is_stored: bool,
 }
 
@@ -102,7 +85,7 @@ pub struct GuardSettings {
     pub writes_in_jobs: bool,
     /// A damaged file counts as none. The peers then decide whether the member can go on.
     pub bears_damage: bool,
-    /// Peers may lie, so this member believes only evidence that it has made itself.
+    /// Peers may lie, so this member ends only for evidence that it has made itself.
     pub distrusts_peers: bool,
 }
 
@@ -115,8 +98,7 @@ pub trait GuardedProgram {
     fn peer_name(&self, peer: NodeId) -> String;
 }
 
-/// The guard's part of a [`Host`]. No lock is held during disk I/O. Only `dispute` is held while
-/// another one is taken.
+/// The guard's part of a [`Host`]. No lock is held during disk I/O, or together with another.
 #[derive(Debug, Default)]
 pub(crate) struct GuardState {
     /// Unset if the guard is off.
@@ -129,12 +111,7 @@ pub(crate) struct GuardState {
     record: Mutex<Record>,
     founders: Founders,
     writer: Mutex<Writer>,
-    dispute: Mutex<Dispute>,
-    /// Some group has had a leader in this run.
-    has_had_leader: AtomicBool,
-    /// The first group has had one.
-    has_had_first_leader: AtomicBool,
-    /// The error with which this old copy gives way, and the time of that decision.
+    /// The finding that this is an old copy, and its time.
     found: OnceLock<(OldCopy, Mono)>,
 }
 
@@ -145,6 +122,15 @@ impl GuardState {
         self.is_gated.store(gate.is_active(), SeqCst);
         outcome
     }
+}
+
+/// Lets one thread at a time write the file.
+#[derive(Debug, Default)]
+struct Writer {
+    is_running: bool,
+    is_due: bool,
+    /// The last write failed, and that was logged.
+    has_failed: bool,
 }
 
 /// A member's defence against running on an old copy.
@@ -172,7 +158,7 @@ impl OldCopyGuard {
     /// Reads the directory's generations, and switches the guard on. Changes no file.
     ///
     /// # Errors
-    /// [`DataDirError`]: the file cannot be used.
+    /// [`OldCopy`]: an earlier run has found that. [`DataDirError`]: the file cannot be used.
     pub fn open(&self, settings: GuardSettings) -> anyhow::Result<()> {
         let mut found = match Generations::read(&*self.0.vfs, &self.0.config.data_dir, self.owner())
         {
@@ -183,7 +169,8 @@ impl OldCopyGuard {
             read => read?,
         };
         if !found.evidence.is_empty() {
-            self.begin_as_old();
+            let error = self.error(&settings, &found.evidence);
+            return Err(OldCopy { is_stored: true, ..error }.into());
         }
         if settings.distrusts_peers && found.secret.is_none() {
             let draw = || self.0.vfs.random().context("draw the secret of the generations");
@@ -197,7 +184,6 @@ impl OldCopyGuard {
         self.change_gate(|gate| {
             gate.awaited = awaited.into_iter().map(|peer| (peer, Held::default())).collect();
         });
-        self.state().dispute.lock().earlier = found.clone();
         self.state().record.lock().shown = found;
         self.state().settings.get_or_init(|| settings);
         Ok(())
@@ -214,7 +200,6 @@ impl OldCopyGuard {
         }
         let mut record = self.state().record.lock();
         record.uncounted_start = Some(nonce);
-        record.run = nonce.rotate_left(32) | 1;
         record.stepped_at = self.0.clock.now();
         drop(record);
         match self.write_draft().0 {
@@ -245,7 +230,7 @@ impl OldCopyGuard {
 
     fn hold(&self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let mut gate = self.state().gate.lock();
-        if gate.ignores(from) {
+        if gate.is_shut || gate.foreign.contains_key(&from) || gate.accusers.contains(&from) {
             return None;
         }
         let Some(held) = gate.awaited.get_mut(&from) else { return Some(message) };
@@ -281,120 +266,47 @@ impl OldCopyGuard {
         })
     }
 
-    fn statement(&self, to: NodeId, wants_reply: bool) -> Statement {
-        let mut statement = self.state().record.lock().statement(to, wants_reply);
-        statement.founders = self.0.founders();
-        let standing = statement.standing.get_or_insert_default();
-        standing.is_old = self.is_old();
-        let gate = self.state().gate.lock();
-        standing.has_parted = !gate.parted.is_empty();
-        standing.ignores_receiver = gate.parted.contains(&to);
-        statement
-    }
-
     fn send_statement(&self, to: NodeId, wants_reply: bool) {
-        self.0.send(to, self.statement(to, wants_reply).encode());
+        let statement = self.state().record.lock().statement(to, wants_reply);
+        self.0.send(to, Statement { founders: self.0.founders(), ..statement }.encode());
     }
 
     fn take_statement(&self, program: &dyn GuardedProgram, sender: NodeId, statement: Statement) {
+        let Statement { wants_reply, starts, known, founders } = statement;
         let is_on = self.state().settings.get().is_some();
-        let run = self.state().record.lock().run;
-        // Messages go to the member's address. A copy that was started elsewhere gets none.
-        let is_proven = !is_on
-            || statement.standing.as_ref().is_none_or(|it| it.heard == run)
-            || self.0.makes(Bug::UnreachedStartStored);
-        let is_new_start = is_on && self.note_statement(program, sender, &statement, is_proven);
-        // Only a request, an unproven statement or a new start is answered. An answer is proven, so
-        // an exchange ends. The first answer does not wait for the disk, which may hang.
-        if statement.wants_reply || !is_proven {
-            self.answer(sender, statement.standing.as_ref(), !is_proven);
+        if is_on {
+            self.compare_founders(program, sender, &founders);
+        }
+        let mut record = self.state().record.lock();
+        let later = known.filter(|known| is_on && !known.is_within(&record.shown.own));
+        if let Some(later) = later {
+            drop(record);
+            // The answer lets the peer report this member.
+            if wants_reply {
+                self.send_statement(sender, false);
+            }
+            if !self.believes(later) {
+                return self.ignore_accuser(program, sender);
+            }
+            return self.end_as_seen_later(&program.peer_name(sender), None);
+        }
+        let confirms = known.is_some_and(|known| known.is_same_start(record.shown.current()));
+        // A peer that counts no starts of its own stores none of this member's.
+        let is_settled = confirms || starts.is_empty() || record.shown.own.is_empty();
+        let is_new_start = is_on && record.note_starts(sender, &starts);
+        drop(record);
+        if is_settled {
+            self.release(program, sender);
+        } else if let Some(held) = self.state().gate.lock().awaited.get_mut(&sender) {
+            held.has_answered = true;
+        }
+        // Only a request or a new start is answered, so an exchange ends. The first answer does not
+        // wait for the disk, which may hang.
+        if wants_reply {
+            self.send_statement(sender, false);
         }
         if is_new_start {
             self.request_write();
-        }
-        if let Some(Standing { is_old, has_parted, logs: Some(logs), .. }) = statement.standing
-            && is_on
-            && is_proven
-        {
-            let report = Report { is_old, has_parted, logs };
-            self.state().dispute.lock().note_report(self.0.clock.now(), sender, report);
-            self.settle(program);
-        }
-    }
-
-    fn answer(&self, to: NodeId, asked: Option<&Standing>, wants_reply: bool) {
-        let mut answer = self.statement(to, wants_reply);
-        answer.standing.get_or_insert_default().heard = asked.map_or(0, |it| it.run);
-        if asked.is_some_and(|it| it.wants_logs) {
-            // The peer asks again if the queue is full.
-            let input = RaftInput::ShowLogs(Some(Box::new((to, answer))));
-            let _ = self.0.raft.offer(Source::Peer, input, 0);
-        } else {
-            self.0.send(to, answer.encode());
-        }
-    }
-
-    /// Returns whether the statement shows a start that has to be written.
-    fn note_statement(
-        &self,
-        program: &dyn GuardedProgram,
-        sender: NodeId,
-        statement: &Statement,
-        is_proven: bool,
-    ) -> bool {
-        let Statement { starts, known, founders, standing, .. } = statement;
-        self.compare_founders(program, sender, founders);
-        let mut record = self.state().record.lock();
-        let later = known.filter(|known| !record.has_reached(*known));
-        let confirms = known.is_some_and(|known| known.is_same_start(record.shown.current()));
-        let has_counted = record.uncounted_start.is_none();
-        // A peer that counts no starts of its own stores none of this member's.
-        let is_settled = confirms || starts.is_empty() || record.shown.own.is_empty();
-        let is_new_start = is_proven && record.note_starts(sender, starts);
-        if is_proven {
-            record.runs.extend(standing.as_ref().map(|it| (sender, it.run)));
-        }
-        drop(record);
-        if is_proven {
-            let is_mute = standing.is_none();
-            self.state().dispute.lock().note_peer(sender, confirms && has_counted, is_mute);
-        }
-        if standing.as_ref().is_some_and(|it| it.ignores_receiver) {
-            self.note_parted_by(program, sender);
-        } else if is_proven {
-            self.change_gate(|gate| gate.parted_by.remove(&sender));
-        }
-        match later {
-            Some(later) if self.believes(later) => {
-                self.take_accusation(program, sender, later, is_proven);
-            }
-            Some(_) => self.ignore_accuser(program, sender),
-            None if is_settled => self.release(program, sender),
-            None => {
-                if let Some(held) = self.state().gate.lock().awaited.get_mut(&sender) {
-                    held.has_answered = true;
-                }
-            }
-        }
-        if later.is_none() && is_proven {
-            self.drop_accusation(sender);
-        }
-        is_new_start
-    }
-
-    /// Drops the messages of a peer that has gone on in another history, so that this member keeps
-    /// what only it has.
-    fn note_parted_by(&self, program: &dyn GuardedProgram, peer: NodeId) {
-        let is_news = self.change_gate(|gate| {
-            gate.awaited.remove(&peer);
-            gate.parted_by.insert(peer)
-        });
-        if is_news {
-            tracing::error!(
-                peer = program.peer_name(peer),
-                "the peer was put back to an older state, and a majority has gone on from there: \
-                 it is ignored unless the logs agree"
-            );
         }
     }
 
@@ -436,15 +348,10 @@ impl OldCopyGuard {
     /// listens at `address`.
     pub fn take_evidence(&self, caller: &str, evidence: &[u8], address: &str) {
         let Some(Evidence { directory, known }) = Evidence::decode(evidence) else { return };
-        let is_reached = self.state().record.lock().has_reached(known);
+        let is_reached = known.is_within(&self.state().record.lock().shown.own);
         if directory == self.0.peer_info().directory && !is_reached && self.believes(known) {
-            self.take_stranger(caller, Some(known), address);
+            self.end_as_seen_later(caller, Some(address).filter(|it| !it.is_empty()));
         }
-    }
-
-    /// The number that this process has drawn.
-    pub fn run(&self) -> u64 {
-        self.state().record.lock().run
     }
 
     /// The peers whose last start was on an old copy.
@@ -466,13 +373,48 @@ impl OldCopyGuard {
         self.state().change_gate(change)
     }
 
-    /// The error for the evidence that this member has.
-    fn error(&self) -> OldCopy {
+    /// The leader of `group` has shown that a log from before this start lacks acknowledged
+    /// entries. Runs on the Raft loop, which must not wait for the disk.
+    pub(crate) fn note_shortened_log(&self, group: GroupId) {
+        // A leader has no proof. It sends the entries again.
+        if self.distrusts_peers() {
+            return;
+        }
+        let what = format!("the log of group {} lacks entries that its leader counted on", group.0);
+        let writes_in_jobs = self.state().settings.get().is_some_and(|it| it.writes_in_jobs);
+        if self.shut(what, None) && writes_in_jobs {
+            self.request_write();
+        }
+    }
+
+    /// Ends this member, because `peer` knows its directory in a later state. `address` is that of
+    /// a peer that this member does not know.
+    pub fn end_as_seen_later(&self, peer: &str, address: Option<&str>) {
+        if self.shut(format!("member {peer} has seen it in a later state"), address) {
+            self.request_write();
+        }
+    }
+
+    /// Cuts the groups off, and returns whether that is news. The next write stores the evidence,
+    /// since the next start might meet no peer that has it, and then ends the process.
+    fn shut(&self, evidence: String, address: Option<&str>) -> bool {
+        let Some(settings) = self.state().settings.get() else { return false };
+        if self.change_gate(|gate| std::mem::replace(&mut gate.is_shut, true)) {
+            return false;
+        }
+        let caller_address = address.map(str::to_owned);
+        let error = OldCopy { caller_address, ..self.error(settings, &evidence) };
+        self.state().found.get_or_init(|| (error, self.0.clock.now()));
+        self.state().record.lock().shown.evidence = evidence;
+        self.0.idleness.note_work();
+        true
+    }
+
+    fn error(&self, settings: &GuardSettings, evidence: &str) -> OldCopy {
         let cause = format!(
-            "member {} has forgotten votes or acknowledged commands: {}. {} is an old copy, or its \
-             disk loses synced writes",
-            self.state().settings.get().map_or("", |it| &it.name),
-            self.state().record.lock().shown.evidence,
+            "member {} has forgotten votes or acknowledged commands: {evidence}. {} is an old \
+             copy, or its disk loses synced writes",
+            settings.name,
             self.0.config.data_dir.display()
         );
         OldCopy { member: self.0.identity.me.0, cause, caller_address: None, is_stored: false }
@@ -494,12 +436,7 @@ impl OldCopyGuard {
         let gate = self.state().gate.lock();
         let wait = |(peer, held): (&NodeId, &Held)| Some((*peer, held.since?, held.has_answered));
         let waits: Vec<_> = gate.awaited.iter().filter_map(wait).collect();
-        let parted_by = gate.parted_by.clone();
         drop(gate);
-        // The statement by which such a peer takes this member back may be lost.
-        for peer in parted_by {
-            self.greet(peer);
-        }
         for (peer, since, has_answered) in waits {
             // A peer that went back to an earlier release never answers.
             let may_be_mute = settings.answering_version.is_none() || !self.takes_statements(peer);
@@ -509,9 +446,7 @@ impl OldCopyGuard {
             self.greet(peer);
         }
         self.show_changed_founders();
-        self.settle(program);
-        self.ask_for_logs();
-        if self.prepare_step(now) || self.state().record.lock().has_new_evidence {
+        if self.prepare_step(now) {
             self.request_write();
         }
     }
@@ -527,17 +462,78 @@ impl OldCopyGuard {
         drop(record);
         let peers: BTreeSet<_> = self.0.admitted_peers().iter().map(|it| it.0).collect();
         let is_watched = peers.iter().any(|peer| self.takes_statements(*peer));
-        self.change_gate(|gate| gate.retain(&peers));
-        state.dispute.lock().retain(&peers);
+        self.change_gate(|gate| {
+            gate.awaited.retain(|peer, _| peers.contains(peer));
+            gate.foreign.retain(|peer, _| peers.contains(peer));
+            gate.accusers.retain(|peer| peers.contains(peer));
+        });
         let mut record = state.record.lock();
         record.stepped_at = now;
-        // A step shows that this start has had a leader, and was not known to be an old copy.
-        let may_step = state.has_had_leader.load(Relaxed) && record.shown.evidence.is_empty();
-        record.is_step_due |= state.log_was_synced.swap(false, Relaxed) && may_step;
-        record.runs.retain(|peer, _| peers.contains(peer));
+        record.is_step_due |= state.log_was_synced.swap(false, Relaxed);
         record.shown.peers.retain(|peer, _| peers.contains(peer));
         record.old_peers.retain(|peer| peers.contains(peer));
         is_watched
+    }
+
+    /// Has the file written, after the write that may be running.
+    fn request_write(&self) {
+        let mut writer = self.state().writer.lock();
+        writer.is_due = true;
+        if std::mem::replace(&mut writer.is_running, true) {
+            return;
+        }
+        drop(writer);
+        let this = self.clone();
+        let writes_in_jobs = self.state().settings.get().is_some_and(|it| it.writes_in_jobs);
+        if !writes_in_jobs || self.0.jobs.run("generation", Box::new(move || this.write())).is_err()
+        {
+            self.write();
+        }
+    }
+
+    /// Writes until nothing is due. A failure ends no member: the next write begins a new file, and
+    /// a disk that has really failed is found by the log.
+    fn write(&self) {
+        let state = self.state();
+        loop {
+            let mut writer = state.writer.lock();
+            writer.is_running = std::mem::take(&mut writer.is_due);
+            if !writer.is_running {
+                return;
+            }
+            drop(writer);
+            let (outcome, peers) = self.write_draft();
+            let had_failed =
+                std::mem::replace(&mut state.writer.lock().has_failed, outcome.is_err());
+            if let (Err(error), false) = (outcome, had_failed) {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::warn!(error, "can't store the generations, by which old copies are found");
+            }
+            for peer in peers {
+                self.send_statement(peer, false);
+            }
+        }
+    }
+
+    /// Writes the file once. Returns the outcome, and the peers for which there is news.
+    fn write_draft(&self) -> (Result<(), DataDirError>, BTreeSet<NodeId>) {
+        let Host { vfs, config, old_copy: state, .. } = &*self.0;
+        let draft = state.record.lock().draft();
+        let outcome = draft.content.write(&**vfs, &config.data_dir, self.owner());
+        if let Some((error, _)) = state.found.get().filter(|_| !draft.content.evidence.is_empty()) {
+            self.0.end(OldCopy { is_stored: outcome.is_ok(), ..error.clone() }.into());
+            return (outcome, BTreeSet::new());
+        }
+        let mut record = state.record.lock();
+        let before = record.shown.current();
+        let mut peers = record.finish(draft, outcome.is_ok());
+        let has_advanced = record.shown.current() != before;
+        drop(record);
+        if has_advanced {
+            let admitted = self.0.admitted_peers().into_iter().map(|it| it.0);
+            peers.extend(admitted.filter(|peer| self.takes_statements(*peer)));
+        }
+        (outcome, peers)
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::{Mono, NodeId};
 
-use super::statement::{Standing, Statement};
+use super::statement::Statement;
 use crate::datadir::{Generation, Generations};
 
 /// What this member knows of its own and its peers' generations.
@@ -17,16 +17,6 @@ pub(super) struct Record {
     pub(super) shown: Generations,
     /// The random number of this start, until a write has counted it.
     pub(super) uncounted_start: Option<u64>,
-    /// The number of this process; 0 if the guard is off.
-    pub(super) run: u64,
-    /// The number of each peer's process.
-    pub(super) runs: BTreeMap<NodeId, u64>,
-    /// The later generations that count as reached, until a write has listed them.
-    adopted: Vec<Generation>,
-    /// The highest start of a history that this directory has left, until a write has passed it.
-    overruled: Option<u64>,
-    /// The evidence has changed since the last write began.
-    pub(super) has_new_evidence: bool,
     /// The next write counts a step.
     pub(super) is_step_due: bool,
     /// The file lacks peers' generations that are shown.
@@ -53,35 +43,7 @@ impl Record {
         if let Some(newest) = starts.last_mut() {
             newest.mac = self.shown.mac(*newest).unwrap_or_default();
         }
-        let heard = self.runs.get(&to).copied().unwrap_or_default();
-        let standing = Some(Standing { run: self.run, heard, ..Standing::default() });
-        Statement { wants_reply, starts, known, founders: Vec::new(), standing }
-    }
-
-    /// Whether this directory has been at `generation`, or counts it as reached.
-    pub(super) fn has_reached(&self, generation: Generation) -> bool {
-        let covers = |it: &Generation| it.is_same_start(generation) && it.step >= generation.step;
-        generation.is_within(&self.shown.own) || self.adopted.iter().any(covers)
-    }
-
-    pub(super) fn adopt(&mut self, later: Generation) {
-        if !self.has_reached(later) {
-            self.adopted.push(later);
-        }
-    }
-
-    /// Returns whether the file has yet to show that this directory has run apart from `later`.
-    pub(super) fn overrule(&mut self, later: Generation) -> bool {
-        let is_news = !self.shown.has_run_apart_from(later) && self.overruled < Some(later.start);
-        if is_news {
-            self.overruled = Some(later.start);
-        }
-        is_news
-    }
-
-    pub(super) fn set_evidence(&mut self, evidence: String) {
-        self.shown.evidence = evidence;
-        self.has_new_evidence = true;
+        Statement { wants_reply, starts, known, founders: Vec::new() }
     }
 
     /// Notes a peer's starts, and returns whether the newest has to be written. Starts that lack
@@ -121,12 +83,8 @@ impl Record {
         } else if let Some(current) = content.own.last_mut() {
             current.step += u64::from(steps);
         }
-        if !self.adopted.is_empty() || self.overruled.is_some() {
-            content.branch(&self.adopted, self.overruled.unwrap_or_default());
-        }
         content.peers.extend(&self.new_starts);
         self.has_unwritten = false;
-        self.has_new_evidence = false;
         Draft { content, new_starts: self.new_starts.clone() }
     }
 
@@ -137,8 +95,6 @@ impl Record {
         if is_written {
             self.shown.own = content.own;
             self.uncounted_start = None;
-            self.adopted.retain(|it| !it.is_within(&self.shown.own));
-            self.overruled.take_if(|start| *start < self.shown.current().start);
         } else {
             self.has_unwritten = true;
             self.is_step_due |= content.own != self.shown.own;

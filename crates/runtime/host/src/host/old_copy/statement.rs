@@ -5,7 +5,6 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_node::{DirectoryId, PeerMessage};
 use quorate_raft::NodeId;
 
-use super::logs::{self, Logs};
 use crate::datadir::Generation;
 
 /// The first byte of the service request that carries a statement.
@@ -16,7 +15,7 @@ const HAS_MACS: u8 = 2;
 
 /// What one member tells another that it has admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Statement {
+pub(super) struct Statement {
     pub(super) wants_reply: bool,
     /// The last generation of each of the sender's starts; empty if it counts none. Only the
     /// newest can have a MAC.
@@ -25,67 +24,14 @@ pub(crate) struct Statement {
     pub(super) known: Option<Generation>,
     /// The directories of the sender's initial members, as far as its log records them.
     pub(super) founders: Vec<(NodeId, DirectoryId)>,
-    /// `None` from a release that knows none.
-    pub(super) standing: Option<Standing>,
-}
-
-/// The part of a statement that shows which process has sent it, and how that stands in a dispute.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
-    /// The number that the sender's process has drawn.
-    pub(super) run: u64,
-    /// The receiver's number, which only a process that gets the member's messages can know.
-    pub(super) heard: u64,
-    pub(super) wants_logs: bool,
-    pub(super) is_old: bool,
-    /// The sender ignores some peer for its other history.
-    pub(super) has_parted: bool,
-    /// The receiver is such a peer.
-    pub(super) ignores_receiver: bool,
-    pub(super) logs: Option<Logs>,
-}
-
-impl Standing {
-    /// Each number follows the id 0, which earlier releases skip as that of no initial member. They
-    /// ask for no logs.
-    fn encode(&self, to: &mut Vec<u8>) {
-        let Self { wants_logs, is_old, has_parted, ignores_receiver, .. } = *self;
-        let flags = [wants_logs, is_old, has_parted, ignores_receiver, self.logs.is_some()];
-        let flags = flags.iter().rfold(0, |all, flag| all << 1 | u64::from(*flag));
-        for number in [0, flags, 0, self.run, 0, self.heard] {
-            to.put_u64_le(number);
-        }
-        if let Some(logs) = &self.logs {
-            logs::encode(logs, to);
-        }
-    }
-
-    fn decode(mut from: &[u8]) -> Option<Self> {
-        let mut next = || from.try_get_u64_le().and_then(|_| from.try_get_u64_le()).ok();
-        let [flags, run, heard] = [next()?, next()?, next()?];
-        let [wants_logs, is_old, has_parted, ignores_receiver, has_logs] =
-            std::array::from_fn(|bit| flags >> bit & 1 == 1);
-        let logs = if has_logs { Some(logs::decode(from)?) } else { None };
-        Some(Self { run, heard, wants_logs, is_old, has_parted, ignores_receiver, logs })
-    }
 }
 
 impl Statement {
-    pub(super) fn asking_for_logs(mut self) -> Self {
-        self.standing.get_or_insert_default().wants_logs = true;
-        self
-    }
-
-    pub(crate) fn with_logs(mut self, logs: Logs) -> Self {
-        self.standing.get_or_insert_default().logs = Some(logs);
-        self
-    }
-
     pub(super) fn is_kind_of(body: &[u8]) -> bool {
         body.first() == Some(&KIND)
     }
 
-    pub(crate) fn encode(&self) -> PeerMessage {
+    pub(super) fn encode(&self) -> PeerMessage {
         let macs = [self.starts.last().copied(), self.known].map(|it| it.unwrap_or_default().mac);
         let has_macs = macs != [0, 0];
         let flags = u8::from(self.wants_reply) | if has_macs { HAS_MACS } else { 0 };
@@ -100,9 +46,6 @@ impl Statement {
         for (member, directory) in &self.founders {
             body.put_u64_le(member.0);
             body.put_u64_le(directory.0);
-        }
-        if let Some(standing) = &self.standing {
-            standing.encode(&mut body);
         }
         PeerMessage::ServiceRequest { id: 0, body: body.into() }
     }
@@ -120,12 +63,11 @@ impl Statement {
             }
         }
         let mut founders = Vec::new();
-        while !rest.is_empty() && !rest.starts_with(&[0; 8]) {
+        while !rest.is_empty() {
             let member = NodeId(rest.try_get_u64_le().ok()?);
             founders.push((member, DirectoryId(rest.try_get_u64_le().ok()?)));
         }
-        let standing = if rest.is_empty() { None } else { Some(Standing::decode(rest)?) };
-        Some(Self { wants_reply: *flags & WANTS_REPLY != 0, starts, known, founders, standing })
+        Some(Self { wants_reply: *flags & WANTS_REPLY != 0, starts, known, founders })
     }
 }
 

@@ -1,7 +1,6 @@
 //! One guard, whose peer the test plays.
 
 mod founders;
-mod verdict;
 
 use std::time::Duration;
 
@@ -84,10 +83,8 @@ impl Guarded {
         self.process.host.admits(TWO, PeerInfo { directory: DirectoryId(9), command_version });
     }
 
-    /// Hears a statement of a release that shows no standing.
     fn hear(&self, starts: Vec<Generation>, known: Option<Generation>) {
-        let statement =
-            Statement { wants_reply: true, starts, known, founders: Vec::new(), standing: None };
+        let statement = Statement { wants_reply: true, starts, known, founders: Vec::new() };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
     }
 
@@ -116,31 +113,11 @@ impl Guarded {
     }
 
     fn write_log(&self) {
-        self.guard.note_leader(SYSTEM_GROUP);
         self.guard.state().log_was_synced.store(true, Relaxed);
     }
 
     fn run_jobs(&self) {
         self.process.env.jobs.begin();
-    }
-
-    /// Hears a process of the peer that has, or has not, received a statement.
-    fn hear_process(&self, starts: Vec<Generation>, known: Option<Generation>, has_heard: bool) {
-        let heard = if has_heard { self.guard.run() } else { 0 };
-        let standing = Some(Standing { run: 77, heard, ..Standing::default() });
-        let statement = Statement { wants_reply: false, starts, known, founders: vec![], standing };
-        assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
-        self.run_jobs();
-    }
-
-    /// Lets the member decide, for as long as it waits for peers that show no logs.
-    fn end_in_time(&mut self) -> Option<OldCopy> {
-        self.tick_after(Duration::from_secs(5));
-        self.end().or_else(|| {
-            self.tick_after(Duration::ZERO);
-            self.run_jobs();
-            self.end()
-        })
     }
 
     fn end(&mut self) -> Option<OldCopy> {
@@ -160,73 +137,12 @@ fn old_copy_takes_no_message_and_remembers_the_evidence() {
     old.hear(starts(&[7]), Some(old.shown()));
     assert!(!old.passes_message());
     old.run_jobs();
-    assert!(old.end().is_none());
-    let error = old.end_in_time().unwrap();
+    let error = old.end().unwrap();
     assert!(error.is_stored && error.cause.contains("member two has seen it"), "{error}");
     assert_eq!(*old.delivered.lock(), 0);
     drop(old);
-    let mut again = Guarded::start(&copy, 4);
-    again.hear_process(starts(&[7]), Some(again.shown()), true);
-    assert!(!again.passes_message() && again.end_in_time().is_none());
-    let why = again.guard.why_without_vote().unwrap();
-    assert!(why.starts_with(&error.cause) && why.contains("Its log ends at"), "{why}");
-}
-
-#[test]
-fn start_is_stored_only_from_a_process_that_gets_the_messages() {
-    let one = Guarded::start(&MemoryVfs::new(), 1);
-    one.hear_process(starts(&[7]), None, true);
-    one.hear_process(starts(&[7, 8]), None, false);
-    let question = one.said().pop().unwrap();
-    assert_eq!((question.wants_reply, question.known), (true, starts(&[7]).pop()));
-    assert_eq!(question.standing.unwrap().heard, 77);
-    one.hear_process(starts(&[7, 8]), None, true);
-    assert_eq!(one.said().pop().unwrap().known, starts(&[7, 8]).pop());
-}
-
-#[test]
-fn later_start_after_a_confirmation_takes_the_vote_only_if_the_peer_has_reached_it() {
-    for has_reached in [false, true] {
-        let one = Guarded::start(&MemoryVfs::new(), 1);
-        one.write_log();
-        let twin = starts(&[1, 9]).pop();
-        for known in [Some(one.shown()), twin] {
-            if has_reached {
-                one.hear_process(starts(&[7]), known, true);
-            } else {
-                one.hear(starts(&[7]), known);
-            }
-        }
-        one.run_jobs();
-        assert_eq!((one.guard.is_old(), one.passes_message()), (has_reached, !has_reached));
-        assert_eq!(twin.unwrap().is_within(&one.said().pop().unwrap().starts), !has_reached);
-    }
-}
-
-#[test]
-fn overruled_peer_stays_overruled_after_a_restart() {
-    let vfs = MemoryVfs::new();
-    let later = starts(&[1, 2, 3, 4, 5]).pop();
-    let one = Guarded::start(&vfs, 1);
-    one.guard.note_leader(SYSTEM_GROUP);
-    one.hear_process(starts(&[7]), later, false);
-    assert!(one.passes_message(), "a copy of the peer's directory has no say");
-    one.hear_process(starts(&[7]), later, true);
-    assert!(!one.passes_message() && !one.guard.is_old());
-    drop(one);
-    let one = Guarded::start(&vfs, 9);
-    one.hear_process(starts(&[7]), later, true);
-    assert!(!one.passes_message() && !one.guard.is_old());
-    assert!(one.said().pop().unwrap().standing.unwrap().ignores_receiver);
-}
-
-#[test]
-fn start_without_a_leader_counts_no_step() {
-    let one = Guarded::start(&MemoryVfs::new(), 1);
-    one.guard.state().log_was_synced.store(true, Relaxed);
-    one.tick_after(STEP);
-    one.run_jobs();
-    assert_eq!(one.shown().step, 0);
+    let refusal = Guarded::off(&copy).guard.open(settings()).unwrap_err();
+    assert_eq!(refusal.downcast::<OldCopy>().unwrap().cause, error.cause);
 }
 
 #[test]
@@ -244,7 +160,7 @@ fn distrusting_old_copy_ends_for_a_generation_with_its_mac() {
             old.guard.take_evidence("three", &Evidence { directory, known }.encode(), "");
         }
         old.run_jobs();
-        assert!(old.end_in_time().unwrap().is_stored);
+        assert!(old.end().unwrap().is_stored);
     }
 }
 
@@ -416,9 +332,6 @@ fn unknown_caller_is_believed_only_with_the_id_of_the_directory() {
     let later = Generation::decode(&mut &[9; 24][..]).unwrap();
     let take = |one: &mut Guarded, directory, known| {
         one.guard.take_evidence("three", &Evidence { directory, known }.encode(), "three:2380");
-        one.tick_after(Duration::from_secs(2));
-        assert!(one.end().is_none());
-        one.tick_after(Duration::ZERO);
         // The disk hangs, and a lone voter would go on serving.
         one.tick_after(Duration::from_secs(1));
         one.end()
@@ -472,7 +385,7 @@ fn generations_belong_to_their_cluster_member_and_directory() {
 fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
     for writes_in_jobs in [true, false] {
         let vfs = MemoryVfs::new();
-        let one = Guarded::off(&vfs);
+        let mut one = Guarded::off(&vfs);
         one.guard.open(GuardSettings { writes_in_jobs, ..settings() }).unwrap();
         one.guard.count_start(1).unwrap();
         let calls = vfs.counts();
@@ -480,16 +393,14 @@ fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
         assert_eq!(vfs.counts(), calls);
         one.tick_after(Duration::ZERO);
         one.run_jobs();
-        drop(one);
-        assert!(Guarded::start(&vfs, 2).guard.is_without_vote());
+        assert!(one.end().unwrap().is_stored);
     }
 }
 
 #[test]
 fn statement_has_its_documented_bytes() {
     let founders = vec![(NodeId(3), DirectoryId(4))];
-    let statement =
-        Statement { wants_reply: true, starts: Vec::new(), known: None, founders, standing: None };
+    let statement = Statement { wants_reply: true, starts: Vec::new(), known: None, founders };
     let bytes = [vec![32, 1], [0_u64, 0, 3, 4].map(u64::to_le_bytes).concat()].concat();
     let body = bytes.clone().into();
     assert_eq!(statement.encode(), PeerMessage::ServiceRequest { id: 0, body });

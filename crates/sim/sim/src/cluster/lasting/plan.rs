@@ -42,12 +42,6 @@ pub(in crate::cluster) enum Illness {
     /// Its volume is put back to before a vote, and it first meets a member that missed the
     /// election.
     CopyBeforeVote,
-    /// Copies of running members are started beside them. All count as healthy.
-    StartedCopies,
-    /// All volumes are put back to snapshots of different times. Then all count as healthy.
-    Snapshots,
-    /// A majority is put back, and serves before the member starts that has seen it later.
-    LateMember,
     /// Its process dies within seconds of each start.
     CrashLoop,
     /// Its links are so thin that a large entry takes longer than any timeout.
@@ -71,9 +65,6 @@ impl Illness {
         Self::CrashLoop,
         Self::ThinLink,
         Self::OneWayLink,
-        Self::StartedCopies,
-        Self::Snapshots,
-        Self::LateMember,
     ];
 
     /// Its name in a run's summary.
@@ -88,9 +79,6 @@ impl Illness {
             Self::OldCopy => "old_copy",
             Self::CopyOfOtherMembers => "copy_of_other_members",
             Self::CopyBeforeVote => "copy_before_vote",
-            Self::StartedCopies => "started_copies",
-            Self::Snapshots => "snapshots",
-            Self::LateMember => "late_member",
             Self::CrashLoop => "crash_loop",
             Self::ThinLink => "thin_link",
             Self::OneWayLink => "one_way_link",
@@ -99,15 +87,7 @@ impl Illness {
 
     /// Whether it involves the other members, so that none of them can have an illness too.
     fn is_exclusive(self) -> bool {
-        matches!(
-            self,
-            Self::BadBlocks
-                | Self::CopyOfOtherMembers
-                | Self::CopyBeforeVote
-                | Self::StartedCopies
-                | Self::Snapshots
-                | Self::LateMember
-        )
+        matches!(self, Self::BadBlocks | Self::CopyOfOtherMembers | Self::CopyBeforeVote)
     }
 }
 
@@ -156,11 +136,8 @@ impl Plan {
             // backlog would need more than the link carries.
             self.network.overtakes = false;
         }
-        if matches!(first, Illness::CopyBeforeVote | Illness::LateMember) {
+        if first == Illness::CopyBeforeVote {
             self.members = 3;
-        }
-        if matches!(first, Illness::StartedCopies | Illness::Snapshots) {
-            self.members = self.members.max(3);
         }
         if first == Illness::BadBlocks {
             self.initial_level = quorate_etcd_kv::COMMAND_VERSION;

@@ -23,8 +23,7 @@ impl Guarded {
     /// Hears a statement that confirms this start.
     fn hear_founders(&self, founders: Vec<(NodeId, DirectoryId)>) {
         let known = Some(self.shown());
-        let statement =
-            Statement { wants_reply: false, starts: starts(&[7]), known, founders, standing: None };
+        let statement = Statement { wants_reply: false, starts: starts(&[7]), known, founders };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
     }
 
