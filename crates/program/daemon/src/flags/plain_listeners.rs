@@ -110,8 +110,12 @@ impl Draft {
             return Err(refusal);
         }
         // While a cluster moves to https, its members need these files to dial those that have
-        // moved. A new member has no reason to begin without TLS.
-        self.first_start_errors.push(refusal);
+        // moved. So does a member that is added or replaced meanwhile.
+        if secure.is_none() && !draft.cert_file.is_empty() {
+            self.warnings.push(refusal);
+        } else {
+            self.first_start_errors.push(refusal);
+        }
         Ok(())
     }
 

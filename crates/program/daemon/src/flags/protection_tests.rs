@@ -74,16 +74,17 @@ fn names_and_revocations_need_a_ca() {
 }
 
 #[test]
-fn only_an_existing_member_has_peer_files_beside_a_plain_peer_url() {
+fn plain_peer_url_takes_only_the_files_that_a_move_to_https_needs() {
     let home = tempfile::tempdir().unwrap();
     let line = |flags| format!("--data-dir {} {flags}", home.path().display());
     let mixed = format!("{PEER_FILES} --listen-peer-urls https://127.0.0.1:1,http://127.0.0.1:2");
-    for flags in [PEER_FILES, &mixed, "--peer-auto-tls", "--peer-crl-file crl"] {
+    for flags in [mixed.as_str(), "--peer-auto-tls", "--peer-crl-file crl"] {
         assert!(problem(&line(flags)).contains("anybody"), "{flags}");
     }
+    assert!(settings(&line(PEER_FILES)).warnings[0].contains("anybody"));
     let of_bft = home.path().join(quorate_cli_common::datadir::BFT_DIR);
     std::fs::create_dir(&of_bft).unwrap();
-    settings(&line(PEER_FILES));
+    settings(&line("--peer-auto-tls"));
     std::fs::remove_dir(of_bft).unwrap();
     std::fs::write(home.path().join("identity"), "").unwrap();
     let moving = settings(&line(PEER_FILES));
