@@ -128,7 +128,8 @@ function replaceButton(member) {
         await checkName(values.name, member);
         const store = await storeSettings(member);
         const urls = urlList(values.urls);
-        const { members: all } = await replaceMember(idOf(member), urls);
+        const replaced = await replaceMember(idOf(member), urls);
+        const all = /** @type {ListedMember[]} */ (replaced.members);
         const successor = all.find(({ peerURLs }) => peerURLs.includes(urls[0]));
         showSettings(values.name, successor, all, store);
     };
