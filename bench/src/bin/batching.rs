@@ -5,14 +5,15 @@
 //!
 //! usage: cargo run --release --bin batching [-- DIRECTORY [SECONDS]]
 
-#![allow(deprecated, reason = "the measured program is that of release 0.2.0")]
-
+use std::io::Read;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate::{Config, Member, StateMachine};
+use quorate::{
+    Batch, BoxError, Config, FrozenState, LogPosition, Machine, RawBytes, Replica, Start,
+};
 use tokio::task::JoinSet;
 
 /// Arrivals in a second.
@@ -27,20 +28,29 @@ const ROUNDS: usize = 3;
 #[derive(Default)]
 struct Count(u64);
 
-impl StateMachine for Count {
-    type Answer = u64;
+impl Machine for Count {
+    type Command = Vec<u8>;
+    type Answer = Vec<u8>;
+    type Codec = RawBytes;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, _index: u64, _command: &[u8]) -> u64 {
-        self.0 += 1;
-        self.0
+    fn apply(&mut self, batch: Batch<Vec<u8>>) -> Result<Vec<Vec<u8>>, BoxError> {
+        Ok(batch.map(|_index, _command| {
+            self.0 += 1;
+            Vec::new()
+        }))
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.to_le_bytes().to_vec()
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        let count = self.0;
+        Ok(FrozenState::new(move |to| Ok(to.write_all(&count.to_le_bytes())?)))
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = snapshot.try_into().map_or(0, u64::from_le_bytes);
+    fn restore(&mut self, from: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
+        let mut count = [0; 8];
+        from.read_exact(&mut count)?;
+        self.0 = u64::from_le_bytes(count);
+        Ok(())
     }
 }
 
@@ -58,7 +68,7 @@ impl Outcome {
     }
 }
 
-async fn run(member: &Arc<Member<Count>>, rate: u64, batch: usize, time: Duration) -> Outcome {
+async fn run(member: &Replica<Count>, rate: u64, batch: usize, time: Duration) -> Outcome {
     let outcome = Arc::new(Mutex::new(Outcome::default()));
     let began = Instant::now();
     let mut proposals = JoinSet::new();
@@ -76,10 +86,10 @@ async fn run(member: &Arc<Member<Count>>, rate: u64, batch: usize, time: Duratio
         }
         if waiting.len() >= batch || is_due {
             for at in waiting.drain(..) {
-                let member = Arc::clone(member);
+                let member = member.clone();
                 let outcome = Arc::clone(&outcome);
                 proposals.spawn(async move {
-                    let answer = member.propose([7; COMMAND_BYTES]).await;
+                    let answer = member.propose(&vec![7; COMMAND_BYTES]).await;
                     let mut outcome = outcome.lock().expect("nobody panics with it");
                     match answer {
                         Ok(_) => outcome.latencies_us.push(at.elapsed().as_micros() as u64),
@@ -108,11 +118,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let start = |id: u64| {
         let config = Config::founder(directory.join(id.to_string()), id, addresses.clone());
-        config.bootstrap()?;
-        config.start(Count::default())
+        config.open(Start::Found, Count::default())
     };
-    let members = [Arc::new(start(1)?), Arc::new(start(2)?), Arc::new(start(3)?)];
-    while members[0].propose([0]).await.is_err() {}
+    let members = [start(1).await?, start(2).await?, start(3).await?];
+    while members[0].propose(&vec![0]).await.is_err() {}
     let leader = members.iter().find(|member| member.leader() == Some(member.id()));
     let leader = leader.ok_or("nobody leads")?;
     println!("| Commands a second | batch | p50 ms | p99 ms | refused |\n|---|---|---|---|---|");

@@ -9,7 +9,7 @@ use crate::{
     AnswerOf, Random, Test, deploy,
     draft::MS,
     failure::Breach,
-    judge::Read,
+    judge::{Judge, Read},
     recorder::{Held, Recorder, Told, seal},
     sessions::ClientSession,
     story::in_group,
@@ -144,7 +144,6 @@ impl<T: Test> World<'_, T> {
         group
     }
 
-    #[allow(deprecated, reason = "the recorder's commands are bytes")]
     fn ask(
         &mut self,
         number: usize,
@@ -169,13 +168,13 @@ impl<T: Test> World<'_, T> {
         if is_read {
             self.story.tell(self.now, format!("{who} to read"));
             self.call(at, group, asked, async |member| {
-                member.read(|recorder| Reply::Read(Arc::clone(&recorder.state))).await
+                simulation::read(&member, |recorder| Reply::Read(Arc::clone(&recorder.state))).await
             });
         } else {
             let command = deploy::command(self.test, runs_earlier, &mut random);
             self.story.tell(self.now, format!("{who}: {}", self.test.show(&command)));
             self.call(at, group, asked, async move |member| {
-                member.propose(seal(asked, &command)).await.map(Reply::Command)
+                simulation::propose(&member, None, seal(asked, &command)).await.map(Reply::Command)
             });
         }
         self.after_event(at)
@@ -273,7 +272,7 @@ impl<T: Test> World<'_, T> {
         told: &Told<AnswerOf<T>>,
     ) -> Result<String, Breach> {
         let judge = self.judges.of_mut(question.group);
-        let answer = judge.answer_of(told)?;
+        let answer = Judge::<T>::answer_of(told)?;
         judge.answered(question.number, question.floor, told.index, &answer)?;
         Ok(format!("{answer:?} (index {})", told.index))
     }

@@ -1,10 +1,13 @@
 //! The plan of a run, drawn from the seed up front so that the shrinker can remove parts of it.
 
-use std::fmt;
+use std::{
+    fmt,
+    ops::{Range, RangeInclusive},
+};
 
 use quorate_vfs::CrashStyle;
 
-use crate::{Plan, Random};
+use crate::Random;
 
 /// A millisecond, in nanoseconds.
 pub(crate) const MS: u64 = 1_000_000;
@@ -14,6 +17,24 @@ pub(crate) const SECOND: u64 = 1_000 * MS;
 const FAULTS_NS: u64 = 12 * SECOND;
 /// The longest duration of a fault.
 const FAULT_NS_MAX: u64 = 6 * SECOND;
+
+/// The seeds to run, and the size of each run.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) seeds: Range<u64>,
+    /// The range of cluster sizes.
+    pub(crate) members: RangeInclusive<usize>,
+    /// The number of commands and reads in a run.
+    pub(crate) operations: u64,
+    /// The maximum number of faults in a run.
+    pub(crate) faults: u64,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        Self { seeds: 0..100, members: 1..=5, operations: 100, faults: 8 }
+    }
+}
 
 /// A kind of fault. Members are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -100,8 +100,6 @@
 //! although a member accepts one. It sees a field that serde skips only through its effect on
 //! later answers and snapshots, or if [`Workload::read`] shows it.
 
-#![allow(unexpected_cfgs, reason = "only the listing of public items sets `quorate_api`")]
-
 mod clients;
 mod crash_point;
 mod cut;
@@ -131,58 +129,14 @@ mod test;
 mod workload;
 mod world;
 
-use std::ops::{Range, RangeInclusive};
-
 pub use crash_point::crash_point;
 pub use failure::{Failure, Promise};
 pub use log_storage::{LogStorageFailure, LogStorageTest, check_log_storage, judge_log_storage};
 pub use random::Random;
 pub use simulation::Simulation;
-pub use test::{AnswerOf, Model, Test};
 pub use workload::{ReferenceModel, Workload};
 
-/// The seeds to run, and the size of each run.
-#[cfg_attr(not(quorate_api), doc(hidden))]
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The seeds, one run each.
-    pub seeds: Range<u64>,
-    /// The range of cluster sizes.
-    pub members: RangeInclusive<usize>,
-    /// The number of commands and reads in a run.
-    pub operations: u64,
-    /// The maximum number of faults in a run.
-    pub faults: u64,
-}
-
-impl Default for Plan {
-    /// A hundred seeds, one to five members, a hundred operations, up to eight faults.
-    fn default() -> Self {
-        Self { seeds: 0..100, members: 1..=5, operations: 100, faults: 8 }
-    }
-}
-
-/// Runs every seed of `plan`, for use in a `#[test]`.
-///
-/// # Panics
-/// If a promise is broken. The message is the [`Failure`].
-#[cfg_attr(not(quorate_api), doc(hidden))]
-#[deprecated = "implement `Workload`, and call `Simulation::check`"]
-#[track_caller]
-#[allow(clippy::panic, reason = "this is how a test fails")]
-#[allow(clippy::needless_pass_by_value, reason = "a call in a test is one line")]
-pub fn check<T: Test>(plan: Plan, test: T) {
-    if let Err(failure) = simulation::run_all(&plan, 0, &test) {
-        panic!("{failure}");
-    }
-}
-
-/// Like [`check`], but returns the failure instead of panicking.
-///
-/// # Errors
-/// The first run that breaks a promise.
-#[cfg_attr(not(quorate_api), doc(hidden))]
-#[deprecated = "implement `Workload`, and call `Simulation::judge`"]
-pub fn judge<T: Test>(plan: &Plan, test: &T) -> Result<(), Box<Failure>> {
-    simulation::run_all(plan, 0, test)
-}
+use self::{
+    draft::Plan,
+    test::{AnswerOf, Model, Test},
+};

@@ -143,7 +143,7 @@ async fn change_group<M: StateMachine>(
 
 /// The members of a group, if all of them vote.
 async fn voters<M: StateMachine>(member: &Member<M>) -> Result<Vec<u64>, Error> {
-    member.read(|_| ()).await?;
+    simulation::read(member, |_| ()).await?;
     let voter = |it: quorate::MemberDetails| (it.role == MemberRole::Voter).then_some(it.id);
     let voters: Option<_> = member.members().into_iter().map(voter).collect();
     voters.ok_or(Error::Invalid("a member is joining or leaving"))

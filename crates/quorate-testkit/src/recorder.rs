@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use quorate::{AnswerCodec, BoxError, FrozenState, StateMachine, simulation::snapshot_bytes};
+use quorate::{BoxError, FrozenState, StateMachine, simulation::snapshot_bytes};
 
 use crate::snapshots;
 
@@ -103,9 +103,11 @@ impl<M: StateMachine> Recorder<M> {
     }
 
     /// The index of the last command, and a snapshot of the state machine.
-    pub(crate) fn content(&self) -> (u64, Vec<u8>) {
+    pub(crate) fn content(&self) -> Result<(u64, Vec<u8>), BoxError> {
         let state = self.state.lock();
-        (state.index, state.machine.snapshot())
+        let mut bytes = Vec::new();
+        state.machine.freeze_state()?.write_to(&mut bytes)?;
+        Ok((state.index, bytes))
     }
 
     fn note(&mut self, index: u64, what: What<M::Answer>, has_snapshot: bool) {
@@ -138,11 +140,6 @@ fn open(sealed: &[u8]) -> (u64, &[u8]) {
 impl<M: StateMachine<Answer: Clone>> StateMachine for Recorder<M> {
     type Answer = Told<M::Answer>;
 
-    /// A member calls `try_apply_batch` instead.
-    fn apply(&mut self, index: u64, sealed: &[u8]) -> Told<M::Answer> {
-        Told { index, answer: Some(self.machine().apply(index, open(sealed).1)), encoded: None }
-    }
-
     fn batch_commands_max(&self) -> usize {
         self.machine().batch_commands_max()
     }
@@ -163,21 +160,10 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Recorder<M> {
             let is_last = batch.last().is_some_and(|last| last.0 == index);
             let what = What::Applied(proposal, command.to_vec(), answer.clone());
             self.note(index, what, is_last);
-            let encoded =
-                self.machine().answer_codec().and_then(|codec| codec.encode(&answer).ok());
+            let encoded = M::encode_answer(&answer).ok();
             told.push(Told { index, answer: Some(answer), encoded });
         }
         Ok(())
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        let state = self.state.lock();
-        seal(state.index, &state.machine.snapshot())
-    }
-
-    /// A member calls `restore_from` instead.
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.machine().restore(open(snapshot).1);
     }
 
     fn freeze_state(&self) -> Result<FrozenState, BoxError> {
@@ -225,15 +211,13 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Recorder<M> {
         self.machine().sync_to_disk()
     }
 
-    fn answer_codec(&self) -> Option<AnswerCodec<Self::Answer>> {
-        let encode = |told: &Self::Answer| {
-            Ok(seal(told.index, told.encoded.as_ref().ok_or("the answer cannot be encoded")?))
-        };
-        let decode = |sealed: &[u8]| {
-            let (index, encoded) = open(sealed);
-            Ok(Told { index, answer: None, encoded: Some(encoded.to_vec()) })
-        };
-        self.machine().answer_codec().map(|_| AnswerCodec::new(encode, decode))
+    fn encode_answer(told: &Self::Answer) -> Result<Vec<u8>, BoxError> {
+        Ok(seal(told.index, told.encoded.as_ref().ok_or("the answer cannot be encoded")?))
+    }
+
+    fn decode_answer(sealed: &[u8]) -> Result<Self::Answer, BoxError> {
+        let (index, encoded) = open(sealed);
+        Ok(Told { index, answer: None, encoded: Some(encoded.to_vec()) })
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::io::Read;
 
-use quorate::{AnswerCodec, BoxError, Codec, FrozenState, Hosted, Machine, StateMachine};
+use quorate::{BoxError, Codec, FrozenState, Hosted, Machine, StateMachine};
 
 use crate::{AnswerOf, Model, Random, Test, Workload, deploy, snapshots, workload::Encoded};
 
@@ -29,16 +29,8 @@ macro_rules! either {
     };
 }
 
-#[allow(clippy::panic, reason = "a run reports a panic as its failure")]
 impl<E: Machine, L: Machine> StateMachine for Either<E, L> {
     type Answer = L::Answer;
-
-    fn apply(&mut self, index: u64, command: &[u8]) -> L::Answer {
-        let mut answers = Vec::new();
-        let applied = self.try_apply_batch(&[(index, command)], &mut answers);
-        let answer = applied.and_then(|()| Ok(answers.pop().ok_or("it got no answer")?));
-        answer.unwrap_or_else(|error| panic!("cannot apply a command: {error}"))
-    }
 
     fn try_apply_batch(
         &mut self,
@@ -57,14 +49,6 @@ impl<E: Machine, L: Machine> StateMachine for Either<E, L> {
             answers.push(decoded.map_err(|error| format!("{why}: {error}"))?);
         }
         Ok(())
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        either!(self, machine => StateMachine::snapshot(machine))
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) {
-        either!(self, machine => machine.restore(snapshot));
     }
 
     fn batch_commands_max(&self) -> usize {
@@ -103,8 +87,12 @@ impl<E: Machine, L: Machine> StateMachine for Either<E, L> {
         either!(self, machine => machine.sync_to_disk())
     }
 
-    fn answer_codec(&self) -> Option<AnswerCodec<L::Answer>> {
-        Some(AnswerCodec::new(L::Codec::encode, L::Codec::decode))
+    fn encode_answer(answer: &L::Answer) -> Result<Vec<u8>, BoxError> {
+        L::Codec::encode(answer)
+    }
+
+    fn decode_answer(bytes: &[u8]) -> Result<L::Answer, BoxError> {
+        L::Codec::decode(bytes)
     }
 }
 

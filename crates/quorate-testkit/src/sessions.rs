@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Error, RequestId};
+use quorate::{Error, RequestId, simulation};
 
 use crate::{
     AnswerOf, Test,
@@ -28,7 +28,6 @@ pub(crate) struct ClientSession {
 
 impl<T: Test> World<'_, T> {
     /// Sends a client's unanswered command, after opening a session if it has none.
-    #[allow(deprecated, reason = "the recorder's commands are bytes")]
     pub(crate) fn ask_once(&mut self, number: usize) -> Result<(), Breach> {
         let Some(client) = self.clients.get_mut(number) else { return Ok(()) };
         let Some(ClientSession { requests, unanswered: Some((question, command)) }) =
@@ -47,7 +46,7 @@ impl<T: Test> World<'_, T> {
         let who = format!("client {} asks member {}{}", number + 1, at + 1, in_group(group));
         self.story.tell(self.now, format!("{who} {what}"));
         self.call(at, group, asked, async move |member| match request {
-            Some(request) => member.propose_once(request, sealed).await.map(Reply::Once),
+            Some(_) => simulation::propose(&member, request, sealed).await.map(Reply::Once),
             None => member.open_session().await.map(Reply::Opened),
         });
         self.after_event(at)
@@ -63,7 +62,7 @@ impl<T: Test> World<'_, T> {
         let outcome = match reply {
             Ok(told) => Ok(self.answered(question, &told)?),
             Err(Error::AnswerLost) if !self.judges.first.is_on_disk() => {
-                let evidence = "a retry in a session gets no answer: does the `AnswerCodec` fail?";
+                let evidence = "a retry in a session gets no answer: does the `Codec` fail?";
                 return Err(Breach::new(Promise::RoundTrip, evidence));
             }
             Err(error) => Err(error),

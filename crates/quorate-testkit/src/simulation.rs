@@ -115,7 +115,7 @@ impl<W: Workload> Simulation<W> {
 }
 
 /// Runs every seed of `plan`, and shrinks the first run that fails.
-pub(crate) fn run_all<T: Test>(plan: &Plan, groups: u64, test: &T) -> Result<(), Box<Failure>> {
+fn run_all<T: Test>(plan: &Plan, groups: u64, test: &T) -> Result<(), Box<Failure>> {
     for seed in plan.seeds.clone() {
         let draft = Draft::new(plan, seed).with_groups(groups);
         let (outcome, story) = world::run(test, &draft);

@@ -1,5 +1,4 @@
-//! The byte-level form of a [`Workload`](crate::Workload), which the simulator runs. Programs that
-//! were written against earlier releases implement it directly.
+//! The byte-level form of a [`Workload`](crate::Workload), which the simulator runs.
 
 use std::fmt;
 
@@ -8,13 +7,10 @@ use quorate::StateMachine;
 use crate::Random;
 
 /// The answer type of a test's state machine.
-#[cfg_attr(not(quorate_api), doc(hidden))]
-pub type AnswerOf<T> = <<T as Test>::Machine as StateMachine>::Answer;
+pub(crate) type AnswerOf<T> = <<T as Test>::Machine as StateMachine>::Answer;
 
-/// A reference model, written independently of the state machine. A closure that answers commands
-/// is a model that does not check reads.
-#[cfg_attr(not(quorate_api), doc(hidden))]
-pub trait Model<A> {
+/// A reference model, written independently of the state machine.
+pub(crate) trait Model<A> {
     /// The expected answer to the next command, which has this log index.
     fn apply(&mut self, index: u64, command: &[u8]) -> A;
 
@@ -26,8 +22,16 @@ pub trait Model<A> {
     }
 
     /// Takes the group's version for the next command.
-    #[doc(hidden)]
     fn enter_version(&mut self, _version: u32) {}
+}
+
+/// Applies one command.
+#[allow(clippy::panic, reason = "a run reports a panic as its failure")]
+pub(crate) fn apply<M: StateMachine>(machine: &mut M, index: u64, command: &[u8]) -> M::Answer {
+    let mut answers = Vec::new();
+    let applied = machine.try_apply_batch(&[(index, command)], &mut answers);
+    let answer = applied.and_then(|()| Ok(answers.pop().ok_or("it got no answer")?));
+    answer.unwrap_or_else(|error| panic!("cannot apply a command: {error}"))
 }
 
 /// The model of a test that has none: another instance of the state machine.
@@ -35,7 +39,7 @@ pub(crate) struct Twin<M>(pub(crate) M);
 
 impl<M: StateMachine> Model<M::Answer> for Twin<M> {
     fn apply(&mut self, index: u64, command: &[u8]) -> M::Answer {
-        self.0.apply(index, command)
+        apply(&mut self.0, index, command)
     }
 
     fn enter_version(&mut self, version: u32) {
@@ -43,15 +47,8 @@ impl<M: StateMachine> Model<M::Answer> for Twin<M> {
     }
 }
 
-impl<A, F: FnMut(u64, &[u8]) -> A> Model<A> for F {
-    fn apply(&mut self, index: u64, command: &[u8]) -> A {
-        self(index, command)
-    }
-}
-
 /// A state machine under test, and its clients' workload.
-#[cfg_attr(not(quorate_api), doc(hidden))]
-pub trait Test {
+pub(crate) trait Test {
     /// The state machine to be tested.
     type Machine: StateMachine<Answer: Clone + fmt::Debug + PartialEq>;
 
@@ -68,7 +65,7 @@ pub trait Test {
     /// Generates a client's next command. Use few keys, so that commands conflict.
     fn command(&self, random: &mut Random) -> Vec<u8>;
 
-    /// Queries the state, as [`Member::read`](quorate::Member::read) would, and returns the result.
+    /// Queries the state, as a client would, and returns the result.
     /// The same random numbers must select the same query. The [`Model`] may check the result.
     fn read(&self, _machine: &Self::Machine, _random: &mut Random) -> String {
         String::new()
@@ -81,13 +78,11 @@ pub trait Test {
     }
 
     /// The state machine of the release with which the cluster begins, if that is another.
-    #[doc(hidden)]
     fn earlier_machine(&self) -> Option<Self::Machine> {
         None
     }
 
     /// The next command of a client of that release.
-    #[doc(hidden)]
     fn earlier_command(&self, random: &mut Random) -> Vec<u8> {
         self.command(random)
     }

@@ -161,7 +161,7 @@ impl<'a, T: Test> World<'a, T> {
             world.put(fault.at, Event::Fault(number));
         }
         for number in 0..draft.clients {
-            let has_session = world.judges.first.has_sessions() && number % 2 == 0;
+            let has_session = number % 2 == 0;
             world.add_client(Client::new(number % draft.members, has_session), SECOND);
         }
         if !world.operator.is_idle() {

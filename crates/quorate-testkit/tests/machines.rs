@@ -1,6 +1,5 @@
 //! A correct state machine passes, and each planted bug breaks the expected promise.
 
-#![allow(deprecated, reason = "the kit tests the state machines of releases too")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 #[path = "machines/batches.rs"]
@@ -16,12 +15,13 @@ mod typed;
 
 use std::{
     collections::HashMap,
+    io::Read,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use quorate::StateMachine;
+use quorate::{Batch, BoxError, FrozenState, LogPosition, Machine, MessagePack};
 use quorate_test_support::cases;
-use quorate_testkit::{Failure, Model, Plan, Promise, Random, Test, judge};
+use quorate_testkit::{Failure, Promise, Random, ReferenceModel, Simulation, Workload};
 
 /// A bug planted in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,10 +54,8 @@ struct Store {
     sets: u64,
 }
 
-impl StateMachine for Store {
-    type Answer = (Option<u8>, u64);
-
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Self::Answer {
+impl Store {
+    fn run(&mut self, command: &[u8]) -> (Option<u8>, u64) {
         let [key, value] = *command else {
             assert!(self.bug != Bug::Panics, "a command of {} bytes", command.len());
             return (None, self.sets);
@@ -70,23 +68,38 @@ impl StateMachine for Store {
         let is_wrong = self.bug == Bug::WrongAnswer && self.sets.is_multiple_of(3);
         (if is_wrong { Some(value) } else { before }, self.sets)
     }
+}
 
-    fn snapshot(&self) -> Vec<u8> {
+impl Machine for Store {
+    type Command = Vec<u8>;
+    type Answer = (Option<u8>, u64);
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
+
+    fn apply(&mut self, batch: Batch<Vec<u8>>) -> Result<Vec<Self::Answer>, BoxError> {
+        Ok(batch.map(|_index, command| self.run(&command)))
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
         let mut pairs: Vec<_> = self.pairs.iter().map(|(key, value)| [*key, *value]).collect();
         if self.bug != Bug::Unsorted {
             pairs.sort_unstable();
         }
         let sets = if self.bug == Bug::ForgetsCount { 0 } else { self.sets };
-        [&sets.to_le_bytes()[..], pairs.as_flattened()].concat()
+        let bytes = [&sets.to_le_bytes()[..], pairs.as_flattened()].concat();
+        Ok(FrozenState::new(move |to| Ok(to.write_all(&bytes)?)))
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
+    fn restore(&mut self, from: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
+        let mut snapshot = Vec::new();
+        from.read_to_end(&mut snapshot)?;
         let (sets, pairs) = snapshot.split_first_chunk().unwrap();
         self.sets = u64::from_le_bytes(*sets);
         if self.bug != Bug::RestoresOver {
             self.pairs.clear();
         }
         self.pairs.extend(pairs.as_chunks().0.iter().map(|[key, value]| (*key, *value)));
+        Ok(())
     }
 }
 
@@ -97,7 +110,7 @@ fn set(pairs: &mut HashMap<u8, u8>, key: u8, value: u8) -> Option<u8> {
 /// Clients that set and read few keys.
 struct Sets(Bug);
 
-impl Test for Sets {
+impl Workload for Sets {
     type Machine = Store;
 
     fn machine(&self) -> Store {
@@ -118,8 +131,8 @@ impl Test for Sets {
         format!("{:?}", store.pairs.get(&key).filter(|_| !forgets))
     }
 
-    fn model(&self) -> Box<dyn Model<(Option<u8>, u64)>> {
-        Box::new(Right::default())
+    fn model(&self) -> Option<Box<dyn ReferenceModel<Store>>> {
+        Some(Box::new(Right::default()))
     }
 }
 
@@ -130,8 +143,8 @@ struct Right {
     sets: u64,
 }
 
-impl Model<(Option<u8>, u64)> for Right {
-    fn apply(&mut self, _: u64, command: &[u8]) -> (Option<u8>, u64) {
+impl ReferenceModel<Store> for Right {
+    fn apply(&mut self, _: u64, command: Vec<u8>) -> (Option<u8>, u64) {
         let [key, value] = *command else { return (None, self.sets) };
         self.sets += 1;
         (set(&mut self.pairs, key, value), self.sets)
@@ -144,13 +157,12 @@ impl Model<(Option<u8>, u64)> for Right {
 }
 
 fn failure(bug: Bug) -> Failure {
-    *judge(&Plan::default(), &Sets(bug)).expect_err("the bug is not found")
+    *Simulation::new(Sets(bug)).judge().expect_err("the bug is not found")
 }
 
 #[test]
 fn an_honest_machine_passes() {
-    let plan = Plan { seeds: 0..cases(2, 25), ..Plan::default() };
-    quorate_testkit::check(plan, Sets(Bug::None));
+    Simulation::new(Sets(Bug::None)).seeds(0..cases(2, 25)).check();
 }
 
 /// Two maps differ in their order by chance: between members, or before and after a snapshot.

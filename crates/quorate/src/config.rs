@@ -29,7 +29,7 @@ pub struct Config {
     pub(crate) members: BTreeMap<u64, String>,
     /// A number that the list of initial members has twice.
     repeated_id: Option<u64>,
-    /// Whether an empty directory bootstraps the cluster even without the marker file.
+    /// Whether an empty directory bootstraps the cluster.
     pub(crate) founds_implicitly: bool,
     read_leases: bool,
     /// The addresses through which this member joins; `None` for an initial member.

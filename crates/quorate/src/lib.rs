@@ -75,16 +75,14 @@
 //! | encryption, or another network | `Config::tls` (feature `tls`), [`PeerTransport`] |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
-#![allow(unexpected_cfgs, reason = "only the listing of public items sets `quorate_api`")]
 
 mod codec;
 mod command;
 mod config;
-mod deprecated;
 mod error;
 mod fatal;
 // Its code is excerpts of the examples, which cannot be compiled alone.
-#[cfg(all(doc, not(doctest), not(quorate_api)))]
+#[cfg(all(doc, not(doctest)))]
 #[cfg_attr(docsrs, doc(auto_cfg = false))]
 pub mod guide;
 // The code of this page is complete.
@@ -99,10 +97,6 @@ mod process;
 mod replica;
 mod replicated;
 mod reserve;
-// The listing of public items sets `quorate_api`, since rustdoc leaves hidden items out.
-#[cfg_attr(not(quorate_api), doc(hidden))]
-#[deprecated = "use `Config::open`, or `quorate-testkit` for simulations"]
-pub mod sides;
 #[doc(hidden)]
 pub mod simulation;
 mod snapshot;
@@ -113,22 +107,14 @@ mod threads;
 mod transport;
 
 pub use config::Config;
-#[allow(deprecated, reason = "they keep their paths")]
-pub use deprecated::{
-    Async, AsyncStateMachine, BatchStateMachine, Batched, OnDisk, OnDiskStateMachine, Streamed,
-    StreamingStateMachine, TryStateMachine,
-};
-#[cfg(feature = "serde")]
-#[allow(deprecated, reason = "they keep their paths")]
-pub use deprecated::{Typed, TypedStateMachine};
 pub use error::{Error, FatalError};
 pub use fatal::FatalKind;
 pub use log::{LogChange, LogStorage, MemoryLog};
 #[cfg(feature = "serde")]
 pub use machine::MessagePack;
 pub use machine::{
-    AnswerCodec, AsyncMachine, Batch, BoxError, Codec, FrozenState, Hosted, LogPosition, Machine,
-    OnRuntime, RawBytes, SnapshotOf, StateMachine, Witness,
+    AsyncMachine, Batch, BoxError, Codec, FrozenState, Hosted, LogPosition, Machine, OnRuntime,
+    RawBytes, SnapshotOf, StateMachine, Witness,
 };
 pub use member::{
     COMMAND_BYTES_MAX, ClusterView, GroupStatus, Member, MemberDetails, MemberRole, MemberStatus,

@@ -1,5 +1,4 @@
-//! The hooks that `quorate-testkit` needs beyond [`sides`](crate::sides). They are not a stable
-//! API, and change with the test kit.
+//! The hooks that `quorate-testkit` needs. They are not a stable API, and change with the test kit.
 
 use std::{fmt, sync::Arc};
 
@@ -8,11 +7,11 @@ use quorate_host::{ApplyLoop, Env, LogLoop, Pending, RaftLoop, Replica};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
+pub use crate::replicated::Replicated;
 use crate::{
-    Config, FrozenState, Member, StateMachine,
+    Config, Error, FrozenState, Member, RequestId, StateMachine,
     machine::{Form, Unreadable},
     process::Roster,
-    replicated::Replicated,
     startup::{self, Opened},
 };
 
@@ -92,6 +91,26 @@ pub fn deliver<M: StateMachine>(member: &Member<M>, from: NodeId, message: PeerM
     member.process().take_message(from, message);
 }
 
+/// Proposes a command as the log holds it, in a session if it has a `request`.
+pub async fn propose<M: StateMachine>(
+    member: &Member<M>,
+    request: Option<RequestId>,
+    command: Vec<u8>,
+) -> Result<M::Answer, Error> {
+    match request {
+        Some(request) => member.submit_once(request, command, None).await,
+        None => member.submit(command).await,
+    }
+}
+
+/// A linearizable read.
+pub async fn read<M: StateMachine, T>(
+    member: &Member<M>,
+    look: impl FnOnce(&M) -> T,
+) -> Result<T, Error> {
+    member.read(look).await
+}
+
 /// As [`Config::groups`], for state machines that take bytes.
 pub fn with_groups<S: StateMachine>(
     config: Config,
@@ -133,25 +152,7 @@ mod tests {
     use quorate_vfs::MemoryVfs;
 
     use super::*;
-
-    /// Keeps the last command.
-    struct Last(Vec<u8>);
-
-    impl StateMachine for Last {
-        type Answer = ();
-
-        fn apply(&mut self, _index: u64, command: &[u8]) {
-            self.0 = command.to_vec();
-        }
-
-        fn snapshot(&self) -> Vec<u8> {
-            self.0.clone()
-        }
-
-        fn restore(&mut self, snapshot: &[u8]) {
-            self.0 = snapshot.to_vec();
-        }
-    }
+    use crate::test_cluster::Blob;
 
     #[derive(Debug)]
     struct Nobody;
@@ -180,7 +181,6 @@ mod tests {
 
     /// It was cut after thousands of commands, whatever they took.
     #[test]
-    #[expect(deprecated, reason = "the released entry point must keep working")]
     fn a_log_of_few_large_commands_is_cut() {
         let now = Arc::new(AtomicU64::new(0));
         let jobs = Arc::<Backlog>::default();
@@ -193,7 +193,8 @@ mod tests {
             random: Box::new(|| 7),
         };
         let config = Config::founder("data", 1, [(1, "alone:1")]);
-        let mut sides = crate::sides::open(&config, Last(Vec::new()), env).unwrap();
+        let opened = startup::open(&config, env, None).unwrap().attach(Blob::default());
+        let mut sides = opened.unwrap().sides;
         let command = vec![0; 1 << 20];
         for _ in 0..100 {
             now.fetch_add(1_000_000_000, SeqCst);

@@ -20,7 +20,7 @@ use quorate_random::SplitMix64;
 use quorate_vfs::{Faults, MemoryVfs};
 
 use crate::{
-    Config, Error, Member, StateMachine,
+    BoxError, Config, Error, FrozenState, Member, StateMachine,
     simulation::{self, Sides},
 };
 
@@ -37,20 +37,36 @@ pub(crate) struct Blob(pub(crate) Vec<u8>);
 impl StateMachine for Blob {
     type Answer = ();
 
-    fn apply(&mut self, _index: u64, command: &[u8]) {
-        match command {
+    fn try_apply_batch(
+        &mut self,
+        batch: &[(u64, &[u8])],
+        answers: &mut Vec<()>,
+    ) -> Result<(), BoxError> {
+        answers.extend(batch.iter().map(|(_, command)| match *command {
             [b'+', bytes @ ..] => self.0.extend(bytes),
             b"0" => self.0.clear(),
             _ => {}
-        }
+        }));
+        Ok(())
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.clone()
+    fn freeze_state(&self) -> Result<FrozenState, BoxError> {
+        let bytes = self.0.clone();
+        Ok(FrozenState::new(move |to| Ok(to.write_all(&bytes)?)))
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = snapshot.to_vec();
+    fn restore_from(&mut self, _index: u64, from: &mut dyn io::Read) -> Result<(), BoxError> {
+        self.0.clear();
+        from.read_to_end(&mut self.0)?;
+        Ok(())
+    }
+
+    fn encode_answer((): &()) -> Result<Vec<u8>, BoxError> {
+        Ok(Vec::new())
+    }
+
+    fn decode_answer(_: &[u8]) -> Result<(), BoxError> {
+        Ok(())
     }
 }
 

@@ -104,7 +104,6 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     threads.spawn("raft", move || raft.drive())?;
     threads.spawn("raft-standby", move || fallback.run_fallback())?;
     threads.spawn_apply(apply)?;
-    startup::end_bootstrap(config)?;
     link.connect(&process)?;
     let appliers = Arc::clone(&threads.appliers);
     let tick = move || {

@@ -8,8 +8,6 @@ mod bootstrap;
 mod cluster;
 #[path = "members/deploys/mod.rs"]
 mod deploys;
-#[path = "members/deprecated.rs"]
-mod deprecated;
 #[path = "members/examples.rs"]
 mod examples;
 #[path = "members/further_groups/mod.rs"]

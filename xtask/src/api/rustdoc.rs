@@ -36,8 +36,7 @@ impl Descriptions {
             command.args(["--package", library]);
         }
         command.env("RUSTDOC", env::current_exe()?).env(STANDS_IN, "1");
-        // `quorate_api` shows items that are public but hidden from the manual.
-        let flags = "-Z unstable-options --output-format json --cfg quorate_api";
+        let flags = "-Z unstable-options --output-format json";
         cargo::run(command.env("RUSTDOCFLAGS", flags))?;
         let metadata: Value = serde_json::from_str(&cargo::metadata()?)?;
         let target = metadata.get("target_directory").and_then(Value::as_str);

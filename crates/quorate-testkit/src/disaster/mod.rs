@@ -179,16 +179,18 @@ impl<T: Test> Disaster<'_, '_, T> {
 
     /// Brings a member's knowledge of the groups up to date.
     fn catch_up(&mut self, at: usize) -> Result<Option<()>, Breach> {
-        self.call((at, "read group 0", BRIEFLY), async |it, _| Ok(it.read(|_| ()).await?))
+        self.call((at, "read group 0", BRIEFLY), async |it, _| {
+            Ok(simulation::read(&it, |_| ()).await?)
+        })
     }
 
-    #[allow(deprecated, reason = "the recorder's commands are bytes")]
     fn write(&mut self) -> Result<Option<()>, Breach> {
         let at = self.one_of(&self.holders());
         let replica = self.replica(at);
         let command = self.world.test.command(&mut self.random);
         let told = self.call((at, "write", BRIEFLY), async move |_, _| {
-            Ok(replica.ok_or(Error::NotHere)?.propose(seal(0, &command)).await?)
+            Ok(simulation::propose(&replica.ok_or(Error::NotHere)?, None, seal(0, &command))
+                .await?)
         })?;
         Ok(told.map(|told| {
             self.acknowledged = told.index;
@@ -260,7 +262,8 @@ impl<T: Test> Disaster<'_, '_, T> {
     fn read(&mut self, at: usize, time: u64) -> Result<Option<(u64, Vec<u8>)>, Breach> {
         let replica = self.replica(at);
         self.call((at, "read", time), async move |_, _| {
-            Ok(replica.ok_or(Error::NotHere)?.read(crate::recorder::Recorder::content).await?)
+            simulation::read(&replica.ok_or(Error::NotHere)?, crate::recorder::Recorder::content)
+                .await?
         })
     }
 

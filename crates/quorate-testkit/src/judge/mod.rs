@@ -21,6 +21,7 @@ use crate::{
     failure::{Breach, Promise},
     recorder::{Record, Records, Told, What},
     snapshots,
+    test::apply,
 };
 
 /// A command in the log, with the reference state machine's answer and snapshot.
@@ -123,10 +124,6 @@ impl<'a, T: Test> Judge<'a, T> {
         snapshots::of(&machine)
     }
 
-    pub(crate) fn has_sessions(&self) -> bool {
-        self.plain.answer_codec().is_some()
-    }
-
     /// Returns the index of the last command in the state machine with which a member starts. An
     /// on-disk one must hold exactly the commands up to the index that it reports.
     pub(crate) fn reopened(&self, who: &str, machine: &T::Machine) -> Result<u64, Breach> {
@@ -147,11 +144,10 @@ impl<'a, T: Test> Judge<'a, T> {
     }
 
     /// The answer that a client gets: the original, or the one decoded from its session.
-    pub(crate) fn answer_of(&self, told: &Told<AnswerOf<T>>) -> Result<AnswerOf<T>, Breach> {
-        let kept = || self.plain.answer_codec()?.decode(told.encoded.as_ref()?).ok();
+    pub(crate) fn answer_of(told: &Told<AnswerOf<T>>) -> Result<AnswerOf<T>, Breach> {
+        let kept = || T::Machine::decode_answer(told.encoded.as_ref()?).ok();
         told.answer.clone().or_else(kept).ok_or_else(|| {
-            let evidence =
-                format!("the `AnswerCodec` cannot read its answer of index {}", told.index);
+            let evidence = format!("the `Codec` cannot read its answer of index {}", told.index);
             Breach::new(Promise::RoundTrip, evidence)
         })
     }
@@ -245,7 +241,7 @@ impl<'a, T: Test> Judge<'a, T> {
         self.not_refused(proposal)?;
         let frozen = (index % 2 == 1).then(|| self.plain.freeze_state());
         self.plain.enter_version(version);
-        let answer = self.plain.apply(index, command);
+        let answer = apply(&mut self.plain, index, command);
         if let Some((frozen, before)) = frozen.zip(self.log.last()) {
             let written = snapshots::write(frozen)?;
             if written != before.snapshot {
@@ -278,7 +274,7 @@ impl<'a, T: Test> Judge<'a, T> {
         if self.follows > 0 {
             self.follows -= 1;
             self.restored.enter_version(*version);
-            let answer = self.restored.apply(*index, command);
+            let answer = apply(&mut self.restored, *index, command);
             let snapshot = snapshots::of(&self.restored)?;
             let who = "a machine that restored a snapshot";
             compare(Promise::RoundTrip, &place, who, &answer, Some(&snapshot), entry)?;
@@ -389,7 +385,7 @@ impl<'a, T: Test> Judge<'a, T> {
             while let Some(entry) = log.next_if(|entry| entry.index <= read.index) {
                 machine.enter_version(entry.version);
                 model.enter_version(entry.version);
-                machine.apply(entry.index, &entry.command);
+                apply(&mut machine, entry.index, &entry.command);
                 model.apply(entry.index, &entry.command);
             }
             let right = self.test.read(&machine, &mut read.random.clone());

@@ -99,5 +99,5 @@ fn group_is_recovered_whose_only_member_was_lost_before_its_upgrade() {
     // The first call may end before the member counts as down.
     call(&mut world, remove).or_else(|_| call(&mut world, remove)).unwrap();
     call(&mut world, recover).unwrap();
-    call(&mut world, async move |it| Ok(shard(&it).read(|_| ()).await?)).unwrap();
+    call(&mut world, async move |it| Ok(simulation::read(&shard(&it), |_| ()).await?)).unwrap();
 }

@@ -94,7 +94,6 @@ fn group_sleeps_with_a_session_and_a_rebuilt_replica() {
 }
 
 #[test]
-#[allow(deprecated, reason = "the recorder's commands are bytes")]
 fn idle_groups_make_room_in_the_log_for_busy_ones() {
     let draft = draft(1, 4);
     let mut world = settled(&draft);
@@ -105,7 +104,9 @@ fn idle_groups_make_room_in_the_log_for_busy_ones() {
     world.is_in_disaster = true;
     for group in 1..=4 {
         for _ in 0..7 {
-            call(&mut world, group, async |it| it.propose(vec![0; 4 << 20]).await.map(drop));
+            call(&mut world, group, async |it| {
+                simulation::propose(&it, None, vec![0; 4 << 20]).await.map(drop)
+            });
         }
         pass(&mut world, 6);
         let right = if group <= 2 { 28 * group..=28 * group } else { 16..=64 };

@@ -1,6 +1,6 @@
 //! Runs are repeatable, contain what the documentation promises, and catch a lost replica.
 
-use quorate::StateMachine;
+use quorate::{BoxError, FrozenState, StateMachine};
 use quorate_host::Waiter;
 use quorate_raft::GroupId;
 use quorate_vfs::Vfs;
@@ -8,28 +8,46 @@ use quorate_vfs::Vfs;
 use super::*;
 use crate::Plan;
 
-/// Counts the commands.
-pub(super) struct Count(u64);
+/// Counts the commands. On a disk, which loses nothing, it has the index of the last one.
+pub(super) struct Count(u64, Option<u64>);
 
 impl StateMachine for Count {
     type Answer = u64;
 
-    fn apply(&mut self, _: u64, _: &[u8]) -> u64 {
-        self.0 += 1;
-        self.0
+    fn try_apply_batch(
+        &mut self,
+        batch: &[(u64, &[u8])],
+        answers: &mut Vec<u64>,
+    ) -> Result<(), BoxError> {
+        for (index, _) in batch {
+            *self = Self(self.0 + 1, self.1.and(Some(*index)));
+            answers.push(self.0);
+        }
+        Ok(())
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.to_le_bytes().to_vec()
+    fn freeze_state(&self) -> Result<FrozenState, BoxError> {
+        let count = self.0;
+        Ok(FrozenState::new(move |to| Ok(to.write_all(&count.to_le_bytes())?)))
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = u64::from_le_bytes(snapshot.try_into().unwrap());
+    fn restore_from(&mut self, index: u64, from: &mut dyn std::io::Read) -> Result<(), BoxError> {
+        let mut count = [0; 8];
+        from.read_exact(&mut count)?;
+        *self = Self(u64::from_le_bytes(count), self.1.and(Some(index)));
+        Ok(())
     }
 
-    fn answer_codec(&self) -> Option<quorate::AnswerCodec<u64>> {
-        let decode = |bytes: &[u8]| Ok(u64::from_le_bytes(bytes.try_into()?));
-        Some(quorate::AnswerCodec::new(|count| Ok(count.to_le_bytes().to_vec()), decode))
+    fn encode_answer(count: &u64) -> Result<Vec<u8>, BoxError> {
+        Ok(count.to_le_bytes().to_vec())
+    }
+
+    fn decode_answer(bytes: &[u8]) -> Result<u64, BoxError> {
+        Ok(u64::from_le_bytes(bytes.try_into()?))
+    }
+
+    fn applied_on_disk(&self) -> Option<u64> {
+        self.1
     }
 }
 
@@ -39,7 +57,7 @@ impl Test for Counting {
     type Machine = Count;
 
     fn machine(&self) -> Count {
-        Count(0)
+        Count(0, None)
     }
 
     fn command(&self, _: &mut Random) -> Vec<u8> {
@@ -47,46 +65,13 @@ impl Test for Counting {
     }
 }
 
-/// [`Count`] on a disk that loses nothing, with the index of its last command.
-pub(super) struct StoredCount(u64, Count);
-
-impl StateMachine for StoredCount {
-    type Answer = u64;
-
-    fn apply(&mut self, index: u64, command: &[u8]) -> u64 {
-        self.0 = index;
-        self.1.apply(index, command)
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.1.snapshot()
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.1.restore(snapshot);
-    }
-
-    fn restore_from(
-        &mut self,
-        index: u64,
-        from: &mut dyn std::io::Read,
-    ) -> Result<(), quorate::BoxError> {
-        self.0 = index;
-        self.1.restore_from(index, from)
-    }
-
-    fn applied_on_disk(&self) -> Option<u64> {
-        Some(self.0)
-    }
-}
-
 pub(super) struct Storing;
 
 impl Test for Storing {
-    type Machine = StoredCount;
+    type Machine = Count;
 
-    fn machine(&self) -> StoredCount {
-        StoredCount(0, Count(0))
+    fn machine(&self) -> Count {
+        Count(0, Some(0))
     }
 
     fn command(&self, _: &mut Random) -> Vec<u8> {

@@ -5,11 +5,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate::{
-    AnswerCodec, BoxError, FrozenState, OnDisk, OnDiskStateMachine, StreamingStateMachine,
-};
+use quorate::{Batch, BoxError, Codec, FrozenState, LogPosition, Machine};
 use quorate_test_support::cases;
-use quorate_testkit::{Plan, Promise, Random, Test, judge};
+use quorate_testkit::{Promise, Random, Simulation, Workload};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
@@ -22,12 +20,23 @@ enum Bug {
     IndexAhead,
     /// `sync` does nothing.
     NoSync,
-    /// The codec keeps only an answer's low bits.
-    LossyCodec,
+}
+
+/// A codec that keeps only the bits of `MASK`. Every command fits a byte.
+struct Masked<const MASK: u64>;
+
+impl<const MASK: u64> Codec<u64> for Masked<MASK> {
+    fn encode(number: &u64) -> Result<Vec<u8>, BoxError> {
+        Ok((number & MASK).to_le_bytes().to_vec())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<u64, BoxError> {
+        Ok(u64::from_le_bytes(bytes.try_into()?))
+    }
 }
 
 /// A sum and its applied index, with every version of them since the last sync.
-struct Sum {
+struct Sum<const MASK: u64> {
     bug: Bug,
     versions: Arc<Mutex<Vec<(u64, u64)>>>,
 }
@@ -36,16 +45,20 @@ fn newest(versions: &Mutex<Vec<(u64, u64)>>) -> (u64, u64) {
     *versions.lock().unwrap().last().unwrap()
 }
 
-impl StreamingStateMachine for Sum {
+impl<const MASK: u64> Machine for Sum<MASK> {
+    type Command = u64;
     type Answer = u64;
+    type Codec = Masked<MASK>;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<u64, BoxError> {
-        let before = newest(&self.versions).0;
-        let sum = before + u64::from(command[0]);
-        let mut versions = self.versions.lock().unwrap();
-        versions.extend((self.bug == Bug::IndexAhead).then_some((before, index)));
-        versions.push((sum, index));
-        Ok(sum)
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<u64>, BoxError> {
+        Ok(batch.map(|index, added| {
+            let before = newest(&self.versions).0;
+            let mut versions = self.versions.lock().unwrap();
+            versions.extend((self.bug == Bug::IndexAhead).then_some((before, index)));
+            versions.push((before + added, index));
+            before + added
+        }))
     }
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
@@ -56,30 +69,19 @@ impl StreamingStateMachine for Sum {
         }))
     }
 
-    fn restore(&mut self, index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
+    fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
         let mut sum = [0; 8];
         if self.bug == Bug::ShortRead {
             from.read(&mut sum).map(drop)?;
         } else {
             from.read_exact(&mut sum)?;
         }
-        self.versions.lock().unwrap().push((u64::from_be_bytes(sum), index));
+        self.versions.lock().unwrap().push((u64::from_be_bytes(sum), position.index));
         Ok(())
     }
 
-    fn answer_codec(&self) -> Option<AnswerCodec<u64>> {
-        let decode = |bytes: &[u8]| Ok(u64::from_le_bytes(bytes.try_into()?));
-        Some(if self.bug == Bug::LossyCodec {
-            AnswerCodec::new(|sum| Ok((sum % 256).to_le_bytes().to_vec()), decode)
-        } else {
-            AnswerCodec::new(|sum| Ok(sum.to_le_bytes().to_vec()), decode)
-        })
-    }
-}
-
-impl OnDiskStateMachine for Sum {
-    fn applied(&self) -> u64 {
-        newest(&self.versions).1
+    fn position(&self) -> Option<LogPosition> {
+        Some(LogPosition { index: newest(&self.versions).1, owner: 0 })
     }
 
     fn sync(&self) -> Result<(), BoxError> {
@@ -91,50 +93,51 @@ impl OnDiskStateMachine for Sum {
     }
 }
 
-struct Adding(Bug);
+struct Adding<const MASK: u64>(Bug);
 
-impl Test for Adding {
-    type Machine = OnDisk<Sum>;
+impl<const MASK: u64> Workload for Adding<MASK> {
+    type Machine = Sum<MASK>;
 
-    fn machine(&self) -> OnDisk<Sum> {
-        OnDisk(Sum { bug: self.0, versions: Arc::new(Mutex::new(vec![(0, 0)])) })
+    fn machine(&self) -> Sum<MASK> {
+        Sum { bug: self.0, versions: Arc::new(Mutex::new(vec![(0, 0)])) }
     }
 
-    fn after_crash(&self, crashed: OnDisk<Sum>, random: &mut Random) -> OnDisk<Sum> {
+    fn after_crash(&self, crashed: Sum<MASK>, random: &mut Random) -> Sum<MASK> {
         let count = crashed.versions.lock().unwrap().len() as u64;
         crashed.versions.lock().unwrap().truncate(random.within(1, count).try_into().unwrap());
         crashed
     }
 
-    fn command(&self, random: &mut Random) -> Vec<u8> {
-        vec![random.within(1, 200).try_into().unwrap()]
+    fn command(&self, random: &mut Random) -> u64 {
+        random.within(1, 200)
     }
 
-    fn read(&self, sum: &OnDisk<Sum>, _: &mut Random) -> String {
+    fn read(&self, sum: &Sum<MASK>, _: &mut Random) -> String {
         newest(&sum.versions).0.to_string()
     }
 }
 
 #[test]
 fn an_honest_machine_on_disk_passes() {
-    quorate_testkit::check(Plan { seeds: 0..cases(2, 25), ..Plan::default() }, Adding(Bug::None));
+    Simulation::new(Adding::<{ u64::MAX }>(Bug::None)).seeds(0..cases(2, 25)).check();
+}
+
+#[track_caller]
+fn assert_found(workload: impl Workload, promise: Promise, evidence: &str) {
+    // Shrinking a failure takes most of the time, and needs fewer runs for fewer operations.
+    let failure = Simulation::new(workload).operations(cases(10, 100)).judge().expect_err(evidence);
+    assert!(failure.promise == promise && failure.evidence.contains(evidence), "{failure}");
 }
 
 #[test]
 fn planted_bugs_of_streams_disks_and_codecs_are_found() {
-    // Shrinking a failure takes most of the time, and needs fewer runs for fewer operations.
-    let plan = Plan { operations: cases(10, 100), ..Plan::default() };
     for (bug, promise, evidence) in [
         (Bug::NotFrozen, Promise::RoundTrip, "A frozen state changes"),
         (Bug::ShortRead, Promise::RoundTrip, "Not the same bytes"),
         (Bug::IndexAhead, Promise::Durable, "The state on disk differs"),
         (Bug::NoSync, Promise::Survives, "but had synced index"),
-        (Bug::LossyCodec, Promise::Linearizable, "the client's reply"),
     ] {
-        let failure = judge(&plan, &Adding(bug)).expect_err("the bug is not found");
-        assert!(
-            failure.promise == promise && failure.evidence.contains(evidence),
-            "{bug:?}: {failure}"
-        );
+        assert_found(Adding::<{ u64::MAX }>(bug), promise, evidence);
     }
+    assert_found(Adding::<0xff>(Bug::None), Promise::Linearizable, "the client's reply");
 }

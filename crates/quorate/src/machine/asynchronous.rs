@@ -74,7 +74,7 @@ pub trait AsyncMachine: Send + Sync + 'static {
     }
 }
 
-pub(crate) type BlockOn = dyn Fn(Pin<&mut dyn Future<Output = ()>>) + Send + Sync;
+type BlockOn = dyn Fn(Pin<&mut dyn Future<Output = ()>>) + Send + Sync;
 
 /// Makes an [`AsyncMachine`] a [`Machine`], given a runtime's `block_on`.
 ///
@@ -107,7 +107,7 @@ impl<M: AsyncMachine> OnRuntime<M> {
 }
 
 /// `call` runs inside the runtime too, since creating a future may need its context.
-pub(crate) fn run<T>(
+fn run<T>(
     block_on: &BlockOn,
     call: impl AsyncFnOnce() -> Result<T, BoxError>,
 ) -> Result<T, BoxError> {

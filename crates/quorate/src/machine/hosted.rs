@@ -3,13 +3,13 @@
 use std::{io::Read, ops::Deref};
 
 use super::{
-    AnswerCodec, Batch, BoxError, Codec, FrozenState, LogPosition, Machine, Provided, StateMachine,
-    decode_command, encode_command, unstreamed,
+    Batch, BoxError, Codec, FrozenState, LogPosition, Machine, SnapshotOf, StateMachine,
+    decode_command, encode_command,
 };
 use crate::Error;
 
 /// A [`Machine`] as a [`Member`](crate::Member) holds it. [`Config::open`](crate::Config::open)
-/// makes it, so a program seldom names this type.
+/// makes it, so a program names this type only for [`open_group`](crate::Member::open_group).
 #[derive(Debug, Default)]
 pub struct Hosted<M> {
     machine: M,
@@ -37,17 +37,8 @@ impl<M: Machine> Hosted<M> {
     }
 }
 
-#[allow(clippy::panic, reason = "the infallible signatures have no other way to refuse")]
 impl<M: Machine> StateMachine for Hosted<M> {
     type Answer = M::Answer;
-
-    unstreamed!();
-
-    fn try_apply(&mut self, index: u64, command: &[u8]) -> Result<M::Answer, BoxError> {
-        let mut answers = Vec::new();
-        self.try_apply_batch(&[(index, command)], &mut answers)?;
-        Ok(answers.pop().ok_or("the state machine gave no answer")?)
-    }
 
     fn batch_commands_max(&self) -> usize {
         M::BATCH_COMMANDS_MAX
@@ -66,10 +57,6 @@ impl<M: Machine> StateMachine for Hosted<M> {
         let position = LogPosition { index, owner: self.owner };
         answers.extend(self.machine.apply(Batch::new(batch, position).with_version(self.version))?);
         Ok(())
-    }
-
-    fn check_command(command: &[u8]) -> Result<(), BoxError> {
-        <M::Codec as Codec<M::Command>>::decode(command).map(drop)
     }
 
     fn checked_version(command: &[u8]) -> Result<u32, BoxError> {
@@ -113,12 +100,12 @@ impl<M: Machine> StateMachine for Hosted<M> {
         M::Snapshot::is_too_deep(&mut self.machine)
     }
 
-    fn outlives_replica(&self) -> bool {
-        false
+    fn encode_answer(answer: &M::Answer) -> Result<Vec<u8>, BoxError> {
+        M::Codec::encode(answer)
     }
 
-    fn answer_codec(&self) -> Option<AnswerCodec<M::Answer>> {
-        Some(AnswerCodec::new(M::Codec::encode, M::Codec::decode))
+    fn decode_answer(bytes: &[u8]) -> Result<M::Answer, BoxError> {
+        M::Codec::decode(bytes)
     }
 }
 

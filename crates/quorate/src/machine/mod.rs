@@ -1,6 +1,6 @@
 //! The state machine that a program implements.
 
-pub(crate) mod asynchronous;
+mod asynchronous;
 mod batch;
 mod codec;
 mod driven;
@@ -20,20 +20,19 @@ pub use self::{
     asynchronous::{AsyncMachine, OnRuntime},
     batch::{Batch, LogPosition},
     codec::{Codec, RawBytes},
-    driven::{AnswerCodec, StateMachine},
+    driven::StateMachine,
     hosted::Hosted,
     snapshot::{FrozenState, SnapshotOf},
     witness::Witness,
 };
 pub(crate) use self::{
     codec::{Encoded, decode_command, encode_command},
-    driven::unstreamed,
-    snapshot::{Provided, TooDeep, discard},
+    snapshot::{TooDeep, discard},
     typed_state::{ContentHashes, Form, TypedState, Unreadable},
 };
 
-pub(crate) const DEFAULT_BATCH_COMMANDS: usize = 256;
-pub(crate) const SYNC_MISSING: &str = "it has a `position` on disk, so it must implement `sync`";
+const DEFAULT_BATCH_COMMANDS: usize = 256;
+const SYNC_MISSING: &str = "it has a `position` on disk, so it must implement `sync`";
 
 /// A state machine's error. Any error or string converts to it with `?` or `into`.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -133,8 +132,8 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// # Errors
     /// An error ends this replica, or fails the backup or transfer that asked. Nothing is lost.
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
-        const { assert!(<Self::Snapshot as Provided<Self>>::EXISTS, "{}", NOT_PROVIDED) };
-        Self::Snapshot::freeze(self)
+        const { assert!(<Self::Snapshot as SnapshotOf<Self>>::IS_PROVIDED, "{}", NOT_PROVIDED) };
+        Self::Snapshot::freeze_machine(self)
     }
 
     /// Replaces the whole state with the one that a [`FrozenState`] wrote. `from` is buffered, and
@@ -146,8 +145,8 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// state would give wrong answers. It ends, and keeps the snapshot for a program that can.
     #[allow(unused_variables, reason = "the manual shows the name")]
     fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
-        const { assert!(<Self::Snapshot as Provided<Self>>::EXISTS, "{}", NOT_PROVIDED) };
-        Self::Snapshot::replace(self, from)
+        const { assert!(<Self::Snapshot as SnapshotOf<Self>>::IS_PROVIDED, "{}", NOT_PROVIDED) };
+        Self::Snapshot::replace_machine(self, from)
     }
 
     /// For a state on disk, the position that it stored last, or the default one if it is empty.

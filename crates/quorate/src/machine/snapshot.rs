@@ -93,28 +93,31 @@ impl TooDeep {
     note = "`type Snapshot = Self` needs `Clone`, `Serialize`, `Deserialize` and the feature `serde` \
             of quorate; otherwise use `FrozenState`, and implement `snapshot` and `restore`"
 )]
-pub trait SnapshotOf<M>: Provided<M> {}
-
-/// The provided `snapshot` and `restore`.
-#[allow(unnameable_types, reason = "it seals `SnapshotOf`, and keeps these names out of globs")]
-pub trait Provided<M> {
+// The items are the provided `snapshot` and `restore`. Every serde type gets them, so their names
+// are unlikely to be those of another trait's.
+pub trait SnapshotOf<M> {
     /// Whether the functions here work.
-    const EXISTS: bool;
+    #[doc(hidden)]
+    const IS_PROVIDED: bool;
 
     /// Takes a snapshot.
-    fn freeze(machine: &M) -> Result<FrozenState, BoxError>;
+    #[doc(hidden)]
+    fn freeze_machine(machine: &M) -> Result<FrozenState, BoxError>;
 
     /// Reads a snapshot.
-    fn thaw(from: &mut dyn Read) -> Result<M, BoxError>;
+    #[doc(hidden)]
+    fn thaw_machine(from: &mut dyn Read) -> Result<M, BoxError>;
 
     /// Whether the state is nested too deeply for a snapshot.
+    #[doc(hidden)]
     fn is_too_deep(_machine: &mut M) -> bool {
         false
     }
 
     /// Replaces the state with that of a snapshot.
-    fn replace(machine: &mut M, from: &mut dyn Read) -> Result<(), BoxError> {
-        let mut old = std::mem::replace(machine, Self::thaw(from)?);
+    #[doc(hidden)]
+    fn replace_machine(machine: &mut M, from: &mut dyn Read) -> Result<(), BoxError> {
+        let mut old = std::mem::replace(machine, Self::thaw_machine(from)?);
         if Self::is_too_deep(&mut old) {
             leak(old);
         }
@@ -139,16 +142,14 @@ pub(crate) fn discard<M: StateMachine>(mut machine: M) {
 pub(super) const NOT_PROVIDED: &str =
     "a `Machine` with `type Snapshot = FrozenState` must implement `snapshot` and `restore`";
 
-impl<M> SnapshotOf<M> for FrozenState {}
+impl<M> SnapshotOf<M> for FrozenState {
+    const IS_PROVIDED: bool = false;
 
-impl<M> Provided<M> for FrozenState {
-    const EXISTS: bool = false;
-
-    fn freeze(_: &M) -> Result<Self, BoxError> {
+    fn freeze_machine(_: &M) -> Result<Self, BoxError> {
         Err(NOT_PROVIDED.into())
     }
 
-    fn thaw(_: &mut dyn Read) -> Result<M, BoxError> {
+    fn thaw_machine(_: &mut dyn Read) -> Result<M, BoxError> {
         Err(NOT_PROVIDED.into())
     }
 }
@@ -157,13 +158,9 @@ impl<M> Provided<M> for FrozenState {
 impl<M: Clone + serde::Serialize + serde::de::DeserializeOwned + Send + 'static> SnapshotOf<M>
     for M
 {
-}
+    const IS_PROVIDED: bool = true;
 
-#[cfg(feature = "serde")]
-impl<M: Clone + serde::Serialize + serde::de::DeserializeOwned + Send + 'static> Provided<M> for M {
-    const EXISTS: bool = true;
-
-    fn freeze(machine: &M) -> Result<FrozenState, BoxError> {
+    fn freeze_machine(machine: &M) -> Result<FrozenState, BoxError> {
         Ok(match Cloned::of(machine) {
             Ok(state) => FrozenState(Content::Typed(Box::new(state))),
             // An error of this call would end the replica, whereas the writer's keeps the log.
@@ -180,7 +177,7 @@ impl<M: Clone + serde::Serialize + serde::de::DeserializeOwned + Send + 'static>
         })
     }
 
-    fn thaw(from: &mut dyn Read) -> Result<M, BoxError> {
+    fn thaw_machine(from: &mut dyn Read) -> Result<M, BoxError> {
         super::message_pack::restore(from)
     }
 }

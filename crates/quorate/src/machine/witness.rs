@@ -1,6 +1,8 @@
 //! The state machine of a member without data.
 
-use super::{BoxError, StateMachine};
+use std::io::Read;
+
+use super::{BoxError, FrozenState, StateMachine};
 
 /// The state machine of a [witness](crate::Member::add_witness), which
 /// [`Config::open_witness`](crate::Config::open_witness) starts, and of each of its groups. It holds
@@ -12,15 +14,29 @@ pub struct Witness;
 impl StateMachine for Witness {
     type Answer = ();
 
-    fn apply(&mut self, _index: u64, _command: &[u8]) {}
-
-    fn snapshot(&self) -> Vec<u8> {
-        Vec::new()
+    fn try_apply_batch(
+        &mut self,
+        batch: &[(u64, &[u8])],
+        answers: &mut Vec<()>,
+    ) -> Result<(), BoxError> {
+        answers.extend(batch.iter().map(drop));
+        Ok(())
     }
 
-    fn restore(&mut self, _snapshot: &[u8]) {}
+    fn freeze_state(&self) -> Result<FrozenState, BoxError> {
+        Ok(FrozenState::new(|_| Ok(())))
+    }
 
-    fn check_command(_command: &[u8]) -> Result<(), BoxError> {
-        Err("a witness takes no commands".into())
+    fn restore_from(&mut self, _index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
+        std::io::copy(from, &mut std::io::sink())?;
+        Ok(())
+    }
+
+    fn encode_answer((): &()) -> Result<Vec<u8>, BoxError> {
+        Ok(Vec::new())
+    }
+
+    fn decode_answer(_: &[u8]) -> Result<(), BoxError> {
+        Ok(())
     }
 }

@@ -23,7 +23,6 @@ use std::{
     },
 };
 
-use parking_lot::RwLock;
 use quorate_host::{
     Waiter,
     oneshot::{Slot, Wait},
@@ -179,18 +178,8 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// A linearizable read: calls `look` once the state includes every command acknowledged before
-    /// this call. It costs a round trip to the other members and writes nothing. `look` runs in
-    /// the calling task, and commands wait meanwhile.
-    ///
-    /// # Errors
-    /// No majority of the members was reached within
-    /// [`Config::request_timeout`](crate::Config::request_timeout), or the state machine was busy
-    /// for that long.
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    #[cfg_attr(not(quorate_api), doc(hidden))]
-    pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
+    /// this call.
+    pub(crate) async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
         let began = self.process().host.clock.now();
         self.until_unfenced().await?;
         self.0.state.group.barrier().await?;
@@ -235,20 +224,6 @@ impl<M: StateMachine> Member<M> {
         };
         let left = process.config.call_timeout().saturating_sub(process.host.clock.elapsed(began));
         process.until(left, attempt_in_turn).await?
-    }
-
-    /// Calls `look` with the local state, and blocks while that is changed.
-    #[allow(clippy::expect_used, reason = "the released signature has no other way to refuse")]
-    pub(crate) fn look_blocking<T>(&self, look: impl FnOnce(&M) -> T) -> T {
-        self.0.state.is_kept.store(true, SeqCst);
-        let machine = self.0.state.machine.load_full();
-        let machine = &machine.expect("the replica is closed: use `Replica::read`, which can fail");
-        let is_changing = CHANGES.get() == address(machine);
-        assert!(!is_changing, "a state machine cannot read its own member in apply or restore");
-        let looking = Looking::begin();
-        // A nested read must not queue behind a writer that waits for the outer read.
-        let state = if looking.is_nested { machine.read_recursive() } else { machine.read() };
-        look(&state)
     }
 
     /// This member's number.
@@ -323,29 +298,6 @@ impl<M: StateMachine> Member<M> {
 thread_local! {
     /// The nesting depth of reads on this thread.
     static LOOKS: Cell<usize> = const { Cell::new(0) };
-    /// The address of the state that this thread is changing, and so cannot read; 0 if none.
-    static CHANGES: Cell<usize> = const { Cell::new(0) };
-}
-
-/// The memory address of a state, which distinguishes it from other members' states.
-fn address<M>(machine: &Arc<RwLock<M>>) -> usize {
-    Arc::as_ptr(machine).addr()
-}
-
-/// A guard that marks this thread as changing a state.
-pub(crate) struct Changing(());
-
-impl Changing {
-    pub(crate) fn begin<M>(machine: &Arc<RwLock<M>>) -> Self {
-        CHANGES.set(address(machine));
-        Self(())
-    }
-}
-
-impl Drop for Changing {
-    fn drop(&mut self) {
-        CHANGES.set(0);
-    }
 }
 
 /// A guard that marks this thread as reading a state.

@@ -73,8 +73,8 @@ impl<M: StateMachine> Member<M> {
     /// # Cancel safety
     /// Dropping the future may leave an unused session, which expires.
     pub async fn open_session(&self) -> Result<RequestId, Error> {
-        if self.0.state.codec.is_none() {
-            return Err(Error::Invalid("sessions need the state machine's `answer_codec`"));
+        if self.process().host.identity.me.is_witness() {
+            return Err(Error::Invalid("a witness takes no commands: ask another member"));
         }
         let timeout = self.process().config.session_timeout;
         let ticks = timeout.as_secs().saturating_add((timeout.subsec_nanos() > 0).into());

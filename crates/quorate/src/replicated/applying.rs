@@ -5,16 +5,13 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use quorate_raft::GroupId;
 
 use super::{Answers, Records, sessions::Admitted, shared::Position, versions};
-use crate::{
-    AnswerCodec, Error, StateMachine, command::Command, fatal::MachineCall, process::Group,
-};
+use crate::{Error, StateMachine, command::Command, fatal::MachineCall, process::Group};
 
 /// The context in which the entries of one run are applied.
 pub(super) struct Applying<'a, M: StateMachine> {
     pub(super) id: GroupId,
     /// `None` for the tail of a backup, whose commands concern only the state and the sessions.
     pub(super) group: Option<&'a Arc<Group>>,
-    pub(super) codec: Option<&'a AnswerCodec<M::Answer>>,
     pub(super) machine: &'a mut M,
     pub(super) position: &'a mut Position,
     pub(super) answers: &'a mut Answers<M::Answer>,
@@ -79,7 +76,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                     Ok(Admitted::New) => return self.give(index, command, Origin { own, session }),
                     Ok(Admitted::Repeated(_)) if own.is_none() => return Ok(()),
                     Ok(Admitted::Repeated(answer)) => {
-                        self.codec.and_then(|it| it.decode(answer).ok()).ok_or(Error::AnswerLost)
+                        M::decode_answer(answer).ok().ok_or(Error::AnswerLost)
                     }
                     Err(error) => Err(error),
                 };
@@ -168,7 +165,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                     self.answers.plain.extend(own.map(|own| (own, answer)));
                     continue;
                 }
-                if let Some(Ok(encoded)) = self.codec.map(|it| it.encode(&answer)) {
+                if let Ok(encoded) = M::encode_answer(&answer) {
                     self.position.sessions.keep(index, encoded);
                 }
                 self.answers.once.extend(own.map(|own| (own, Ok(answer))));

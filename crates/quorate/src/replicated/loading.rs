@@ -95,11 +95,9 @@ pub(super) fn load<M: StateMachine>(
             ))
         );
     }
-    let codec = machine.answer_codec();
     let mut applying = Applying {
         id: group,
         group: None,
-        codec: codec.as_ref(),
         machine,
         position: &mut position,
         answers: &mut Answers::new(),

@@ -61,7 +61,6 @@ use crate::{
     Error, FrozenState, StateMachine,
     command::Command,
     jobs::machine_thread,
-    member::Changing,
     process::{Counters, Group, Process},
     snapshot::{Head, Pace, SnapshotFailure, SnapshotFile},
 };
@@ -255,16 +254,14 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let host = &state.group.replica.host;
         let _watched = state.group.watchdog.watch();
         let machine = state.machine()?;
-        let _changing = Changing::begin(&machine);
         let machine = &mut *machine.write();
         let position = &mut *state.position.lock();
         state.is_incomplete.store(true, Relaxed);
         let answers = &mut self.answers;
         let batch = Batch::new();
         let id = state.group.replica.group;
-        let codec = state.codec.as_ref();
         let mut applying =
-            Applying { id, group: Some(&state.group), codec, machine, position, answers, batch };
+            Applying { id, group: Some(&state.group), machine, position, answers, batch };
         let began = host.clock.now();
         let mut count = 0;
         let mut bytes = 0;

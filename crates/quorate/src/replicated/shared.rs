@@ -2,10 +2,7 @@
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{
-        AtomicBool,
-        Ordering::{Relaxed, SeqCst},
-    },
+    atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use anyhow::{Context, ensure};
@@ -16,10 +13,9 @@ use quorate_raft::{EntryId, Index};
 
 use super::{library_state, loading, readers::Readers, sessions::Sessions};
 use crate::{
-    AnswerCodec, Error, FatalError, FrozenState, RequestId, StateMachine,
+    Error, FatalError, FrozenState, RequestId, StateMachine,
     fatal::MachineCall,
     machine::discard,
-    member::Changing,
     process::Group,
     snapshot::{Head, SnapshotFile},
 };
@@ -32,8 +28,6 @@ pub(crate) struct SharedState<M: StateMachine> {
     /// `position` and the group's records change only under this write lock, which is taken first.
     /// `None` once the replica of a further group is closed or has failed.
     pub(crate) machine: ArcSwapOption<RwLock<M>>,
-    /// Whether the state machine stays for `Member::read_stale`, which cannot fail.
-    pub(crate) is_kept: AtomicBool,
     pub(crate) readers: Readers,
     pub(super) position: Mutex<Position>,
     /// A change of `machine` has begun and not ended. Written under its write lock, so a reader
@@ -46,7 +40,6 @@ pub(crate) struct SharedState<M: StateMachine> {
     pub(crate) pending: Arc<Pending<M::Answer>>,
     /// The pending commands in sessions.
     pub(crate) pending_once: Arc<Pending<Result<M::Answer, Error>>>,
-    pub(crate) codec: Option<AnswerCodec<M::Answer>>,
 }
 
 /// The last applied entry, and the sessions at that point.
@@ -64,8 +57,6 @@ impl<M: StateMachine> SharedState<M> {
     pub(super) fn new(group: Arc<Group>, machine: M) -> Self {
         let (pending, pending_once) = group.waiters.open();
         Self {
-            codec: machine.answer_codec(),
-            is_kept: AtomicBool::new(machine.outlives_replica()),
             machine: ArcSwapOption::from_pointee(RwLock::new(machine)),
             readers: Readers::default(),
             position: Mutex::default(),
@@ -84,9 +75,6 @@ impl<M: StateMachine> SharedState<M> {
 
     /// Drops the state machine, whichever handles remain. It waits for the reads that have begun.
     pub(crate) fn drop_machine(&self) {
-        if self.is_kept.load(SeqCst) {
-            return;
-        }
         let mut machine = self.machine.swap(None);
         while let Some(shared) = machine.take() {
             drop(shared.write());
@@ -152,7 +140,6 @@ impl<M: StateMachine> SharedState<M> {
     /// Restores `file`. If it holds no state, the state machine must have its own on disk.
     pub(super) fn restore(&self, file: &SnapshotFile) -> anyhow::Result<()> {
         let machine = self.machine()?;
-        let _changing = Changing::begin(&machine);
         let mut machine = machine.write();
         self.is_incomplete.store(true, Relaxed);
         let (records, position) = loading::load(&mut *machine, self.group.replica.group, file)?;

@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        AnswerCodec, Config, RequestId,
+        BoxError, Config, RequestId,
         process::Process,
         replicated::{Change, loading},
         threads,
@@ -227,9 +227,16 @@ mod tests {
     impl StateMachine for Transcript {
         type Answer = String;
 
-        fn apply(&mut self, index: u64, command: &[u8]) -> String {
-            write!(self.0, "{index}={command:?}@{} ", self.1).unwrap();
-            self.0.len().to_string()
+        fn try_apply_batch(
+            &mut self,
+            batch: &[(u64, &[u8])],
+            answers: &mut Vec<String>,
+        ) -> Result<(), BoxError> {
+            for (index, command) in batch {
+                write!(self.0, "{index}={command:?}@{} ", self.1)?;
+                answers.push(self.0.len().to_string());
+            }
+            Ok(())
         }
 
         fn declared_version(&self) -> u32 {
@@ -240,19 +247,22 @@ mod tests {
             self.1 = version;
         }
 
-        fn snapshot(&self) -> Vec<u8> {
-            self.0.clone().into()
+        fn freeze_state(&self) -> Result<FrozenState, BoxError> {
+            let text = self.0.clone();
+            Ok(FrozenState::new(move |to| Ok(to.write_all(text.as_bytes())?)))
         }
 
-        fn restore(&mut self, snapshot: &[u8]) {
-            self.0 = String::from_utf8(snapshot.to_vec()).unwrap();
+        fn restore_from(&mut self, _: u64, from: &mut dyn io::Read) -> Result<(), BoxError> {
+            self.0 = io::read_to_string(from)?;
+            Ok(())
         }
 
-        fn answer_codec(&self) -> Option<AnswerCodec<String>> {
-            Some(AnswerCodec::new(
-                |answer: &String| Ok(answer.clone().into()),
-                |bytes| Ok(String::from_utf8(bytes.to_vec())?),
-            ))
+        fn encode_answer(answer: &String) -> Result<Vec<u8>, BoxError> {
+            Ok(answer.clone().into())
+        }
+
+        fn decode_answer(bytes: &[u8]) -> Result<String, BoxError> {
+            Ok(String::from_utf8(bytes.to_vec())?)
         }
     }
 

@@ -7,7 +7,7 @@ use quorate_host::SYSTEM_GROUP;
 use quorate_raft::{EntryId, GroupId, Index};
 use quorate_vfs::Vfs;
 
-use super::restore::{self, FILE_PREFIX, RestoreOptions};
+use super::restore::{self, FILE_PREFIX};
 use crate::{
     process::Process,
     replicated::{Answer, Origin, Records, Shortfall},
@@ -156,7 +156,7 @@ impl GroupBackup {
     pub(crate) fn stage(&self, process: &Process, path: &Path) -> anyhow::Result<SnapshotFile> {
         let Process { host, first, .. } = process;
         let now = restore::wall_time(host);
-        let index = restore::base_index(self.last().index.0, RestoreOptions::lenient(), true, now)?;
+        let index = restore::recovery_base_index(self.last().index.0, now)?;
         restore::copy(&host.vfs, Some(&first.reserve), (&self.file, &self.path), path, Index(index))
     }
 }

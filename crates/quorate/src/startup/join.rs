@@ -13,7 +13,7 @@ use quorate_host::{Identity, RecoveredIdentity};
 use quorate_net::Damaged;
 use quorate_vfs::{RealVfs, Vfs, write_durably};
 
-use super::{LocalFile, bootstrap};
+use super::LocalFile;
 use crate::{
     Config,
     error::REPLACE_ADVICE,
@@ -86,7 +86,7 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
     if let Some(seed) = addresses.iter().find(|address| !config.is_address(address)) {
         bail!("the seed {seed:?} is not host:port");
     }
-    let may_bootstrap = bootstrap::may_bootstrap(config)?;
+    let may_bootstrap = config.seeds.is_none() && config.founds_implicitly;
     loop {
         let (rosters, silent) = ask(link, &addresses, None);
         let outcome = admit(config, &rosters);

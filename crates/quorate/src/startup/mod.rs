@@ -24,7 +24,7 @@ use quorate_vfs::Vfs;
 
 pub use self::{backup_info::BackupInfo, restore::RestoreOptions};
 pub(crate) use self::{
-    bootstrap::{bootstrap, check_bootstrapped_once, end_bootstrap, mark_bootstrapped_twice},
+    bootstrap::{check_bootstrapped_once, mark_bootstrapped_twice},
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
     local_file::{Incarnation, LocalFile},

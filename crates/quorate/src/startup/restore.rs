@@ -34,7 +34,7 @@ const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
 const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
 /// A restore's time may be this far ahead of an initial member's clock.
 const RESTORE_SKEW_MAX: Duration = Duration::from_mins(1);
-/// Without a common time, the logs go on from a multiple of this.
+/// Without a usable clock, a recovered log goes on from a multiple of this.
 const UNTIMED_STEP: u64 = 1 << 40;
 /// The name of a group's file in the directory of a backup, before its id.
 pub(super) const FILE_PREFIX: &str = "group-";
@@ -46,8 +46,6 @@ pub struct RestoreOptions {
     began: Option<SystemTime>,
     allows_missing_groups: bool,
     allows_mixed_files: bool,
-    /// Accepts what release 0.1.4 did: no time, and a further group's file as the first group's.
-    is_lenient: bool,
 }
 
 impl RestoreOptions {
@@ -75,10 +73,6 @@ impl RestoreOptions {
     #[must_use]
     pub fn allow_mixed_files(self) -> Self {
         Self { allows_mixed_files: true, ..self }
-    }
-
-    pub(crate) fn lenient() -> Self {
-        Self { is_lenient: true, ..Self::default() }
     }
 }
 
@@ -124,7 +118,7 @@ fn find_files(
     let ids = ids.filter(|id| !records.removed_groups.contains(&id.0));
     let mut files: BTreeMap<_, _> = ids.map(|id| (id, backup_file(backup, id))).collect();
     files.insert(SYSTEM_GROUP, first);
-    let may_renumber = !backup.is_dir() && (options.allows_missing_groups || options.is_lenient);
+    let may_renumber = !backup.is_dir() && options.allows_missing_groups;
     let mut stamps = Vec::new();
     for (group, path) in &files {
         let head = open(path)?.head;
@@ -151,13 +145,12 @@ fn find_files(
     }
     let missing: Vec<_> =
         records.groups.keys().filter(|id| !files.contains_key(&GroupId(**id))).collect();
-    let aside = if options.is_lenient { ", in place of `Config::restore_backup`" } else { "" };
     ensure!(
         missing.is_empty() || options.allows_missing_groups,
         FatalKind::Mismatch.error(format!(
             "{} lacks the groups {missing:?}. Gather each group's backup in one directory, as \
              `{FILE_PREFIX}0` and `{FILE_PREFIX}ID`, and restore that. Or give them up: start with \
-             `Start::Restore` and `RestoreOptions::allow_missing_groups`{aside}",
+             `Start::Restore` and `RestoreOptions::allow_missing_groups`",
             backup.display()
         ))
     );
@@ -195,6 +188,23 @@ pub(crate) fn micros(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros().try_into().unwrap_or(u64::MAX)
 }
 
+/// The times that can be the base index of a log that has reached `highest`.
+fn usable_micros(highest: u64) -> Range<u64> {
+    PLAUSIBLE_MICROS.start.max(highest.saturating_add(1))..PLAUSIBLE_MICROS.end
+}
+
+/// The index after which a log goes on in a recovery, which a wrong clock must not prevent.
+pub(super) fn recovery_base_index(highest: u64, now: SystemTime) -> anyhow::Result<u64> {
+    if usable_micros(highest).contains(&micros(now)) {
+        return Ok(micros(now));
+    }
+    tracing::warn!(
+        "the clock is behind the backup or not set: another recovery may repeat indexes"
+    );
+    let base = highest.saturating_add(UNTIMED_STEP / 2).checked_next_multiple_of(UNTIMED_STEP);
+    base.context("the backup's index is too high")
+}
+
 /// The index after which the logs go on. `highest` is that of the backup.
 pub(super) fn base_index(
     highest: u64,
@@ -202,13 +212,8 @@ pub(super) fn base_index(
     is_sole_initial_member: bool,
     now: SystemTime,
 ) -> anyhow::Result<u64> {
-    let usable = PLAUSIBLE_MICROS.start.max(highest.saturating_add(1))..PLAUSIBLE_MICROS.end;
+    let usable = usable_micros(highest);
     let is_clock_usable = usable.contains(&micros(now));
-    if options.is_lenient && !(is_sole_initial_member && is_clock_usable) {
-        tracing::warn!("another restore of this cluster may repeat indexes: use `Start::Restore`");
-        let base = highest.saturating_add(UNTIMED_STEP / 2).checked_next_multiple_of(UNTIMED_STEP);
-        return base.context("the backup's index is too high");
-    }
     let began = options.began.or(is_sole_initial_member.then_some(now)).context(
         "several initial members need a common time, or two restores would give out the same \
          indexes: pass one to all with `RestoreOptions::began_at`, or restore one member and add \
@@ -353,14 +358,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_released_call_restores_without_a_usable_time() {
-        for (highest, is_sole, now) in [(9, false, NOW), (9, true, 1_000), (2 * NOW, true, NOW)] {
-            let base = |options| base_index(highest, options, is_sole, at(now));
-            assert!(base(RestoreOptions::default()).unwrap_err().to_string().contains("began_at"));
-            assert!(base(RestoreOptions::lenient()).unwrap() >= highest + UNTIMED_STEP / 2);
+    fn only_a_recovery_goes_on_without_a_usable_time() {
+        let restored = |highest, is_sole, now| {
+            base_index(highest, RestoreOptions::default(), is_sole, at(now))
+        };
+        assert!(restored(9, false, NOW).unwrap_err().to_string().contains("began_at"));
+        for (highest, now) in [(9, 1_000), (2 * NOW, NOW)] {
+            assert!(restored(highest, true, now).unwrap_err().to_string().contains("began_at"));
+            assert!(recovery_base_index(highest, at(now)).unwrap() >= highest + UNTIMED_STEP / 2);
         }
-        for options in [RestoreOptions::default(), RestoreOptions::lenient()] {
-            assert_eq!(base_index(9, options, true, at(NOW)).unwrap(), NOW);
-        }
+        assert_eq!(restored(9, true, NOW).unwrap(), NOW);
+        assert_eq!(recovery_base_index(9, at(NOW)).unwrap(), NOW);
     }
 }

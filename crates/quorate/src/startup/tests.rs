@@ -8,7 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Config, FatalKind, Member, RestoreOptions, StateMachine, threads};
+use crate::{
+    BoxError, Config, FatalKind, FrozenState, Member, RestoreOptions, StateMachine, threads,
+};
 
 /// The snapshot that it was given, and then the commands.
 #[derive(Default)]
@@ -17,16 +19,32 @@ struct Transcript(Vec<u8>);
 impl StateMachine for Transcript {
     type Answer = ();
 
-    fn apply(&mut self, _index: u64, command: &[u8]) {
-        self.0.extend(command);
+    fn try_apply_batch(
+        &mut self,
+        batch: &[(u64, &[u8])],
+        answers: &mut Vec<()>,
+    ) -> Result<(), BoxError> {
+        answers.extend(batch.iter().map(|(_, command)| self.0.extend(*command)));
+        Ok(())
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.clone()
+    fn freeze_state(&self) -> Result<FrozenState, BoxError> {
+        let bytes = self.0.clone();
+        Ok(FrozenState::new(move |to| Ok(to.write_all(&bytes)?)))
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = snapshot.to_vec();
+    fn restore_from(&mut self, _index: u64, from: &mut dyn io::Read) -> Result<(), BoxError> {
+        self.0.clear();
+        from.read_to_end(&mut self.0)?;
+        Ok(())
+    }
+
+    fn encode_answer((): &()) -> Result<Vec<u8>, BoxError> {
+        Ok(Vec::new())
+    }
+
+    fn decode_answer(_: &[u8]) -> Result<(), BoxError> {
+        Ok(())
     }
 }
 
@@ -59,7 +77,7 @@ fn config(dir: &Path, uses_redb: bool) -> Config {
 }
 
 fn start(dir: &Path, uses_redb: bool) -> anyhow::Result<Member<Transcript>> {
-    threads::start(&config(dir, uses_redb), Transcript::default())
+    threads::start(&config(dir, uses_redb).allowing_bootstrap(), Transcript::default())
 }
 
 async fn state(dir: &Path, uses_redb: bool) -> Vec<u8> {
@@ -84,7 +102,6 @@ async fn lean_build_bootstraps_and_restores_without_an_engine() {
     let home = fixture("710ba911");
     let [bootstrapped, restored, backup] =
         ["new", "restored", "backup"].map(|it| home.path().join(it));
-    super::bootstrap(&config(&bootstrapped, false)).unwrap();
     super::restore(&config(&restored, false), &backup, RestoreOptions::default()).unwrap();
     for (dir, is_empty) in [(&bootstrapped, true), (&restored, false), (&bootstrapped, true)] {
         assert_eq!(state(dir, false).await.is_empty(), is_empty);

@@ -191,7 +191,6 @@ fn read_is_send_with_a_result_that_is_not() {
     }
     let (member, _root) = alone();
     assert_eq!(sent(member.read(|_| std::rc::Rc::new(1))), Ok(1.into()));
-    assert_eq!(sent(Member::read(&member, |_| std::rc::Rc::new(1))), Ok(1.into()));
 }
 
 #[tokio::test]

@@ -168,7 +168,7 @@ async fn restored_cluster_opens_its_groups_and_a_lone_first_group_names_the_way(
         new.config(1).open(Start::Restore(old.path(name), RestoreOptions::default()), sound())
     };
     let why = restore("each/group-0").await.unwrap_err().to_string();
-    assert!(why.contains("allow_missing_groups") && !why.contains("restore_backup"), "{why}");
+    assert!(why.contains("allow_missing_groups"), "{why}");
     has(&replica(&restore("each").await.unwrap(), 7).await, 2).await;
 }
 

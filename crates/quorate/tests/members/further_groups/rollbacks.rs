@@ -319,12 +319,11 @@ async fn member_without_a_factory_opens_what_it_has_restored() {
     shard.backup(cluster.path("empty")).await.unwrap();
     add(&shard, 0..2).await;
     for (file, count) in [("empty", 0), ("1/set-aside/group-7", 2)] {
-        #[allow(deprecated, reason = "the released call must keep working")]
-        member.roll_back_group(7, cluster.path(file)).await.unwrap();
+        member.recover(7, Recovery::RollBack, cluster.path(file)).await.unwrap();
         has(&open().await, count).await;
     }
-    #[allow(deprecated, reason = "the released call must keep working")]
-    let refusal = member.restore_group(7, cluster.path("empty")).await.unwrap_err();
+    let refusal = member.recover(7, Recovery::Create, cluster.path("empty")).await;
+    let refusal = refusal.unwrap_err().into_inner();
     assert!(matches!(refusal.downcast_ref(), Some(Error::Invalid(_))), "{refusal}");
     member.stop().unwrap();
     let outcome = member.recover(7, Recovery::RollBack, cluster.path("empty")).await;
