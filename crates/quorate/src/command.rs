@@ -79,6 +79,9 @@ pub(crate) fn port() -> CommandPort {
 }
 
 impl<'a> Command<'a> {
+    /// An entry without effect, which every release with sessions applies. Sessions have random ids.
+    pub(crate) const NOTHING: Self = Self::CloseSession(0);
+
     pub(crate) fn version(&self) -> u8 {
         if let Self::Change(_, change) = self {
             change.version()

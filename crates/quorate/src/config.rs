@@ -41,7 +41,7 @@ pub struct Config {
     pub(crate) replaces_damaged: bool,
     /// False in a lean build, and in tests of its directories.
     pub(crate) uses_redb: bool,
-    forces_new_cluster: bool,
+    pub(crate) forces_new_cluster: bool,
     /// A configuration only hands the transport on, so a panic cannot leave it half changed.
     pub(crate) transport: Option<Arc<AssertUnwindSafe<Arc<dyn PeerTransport>>>>,
     #[cfg(feature = "tls")]
@@ -321,6 +321,7 @@ impl Config {
             snapshot_bytes_per_second: quorate_host::SNAPSHOT_BYTES_PER_SECOND,
             command_versions: (oldest_version, command::NEWEST_VERSION),
             forces_new_cluster: self.forces_new_cluster,
+            forces_again: true,
             #[cfg(feature = "mutants")]
             breaks: quorate_host::Breaks::default(),
         }

@@ -103,12 +103,15 @@ struct Running {
     backlog: Arc<Backlog>,
     /// The member's monotonic clock, which begins anew at each start.
     now: Arc<AtomicU64>,
+    is_hung: bool,
 }
 
 impl Running {
     fn work(&mut self) -> anyhow::Result<()> {
         self.sides.raft.round()?;
-        self.sides.log.round();
+        if !self.is_hung {
+            self.sides.log.round();
+        }
         self.sides.raft.round()?;
         self.sides.apply.round()?;
         while simulation::apply_groups(&self.member) {}
@@ -151,13 +154,33 @@ impl TestCluster {
 
     /// Starts a member, after a crash if it runs. It keeps copies for a minute.
     pub(crate) fn start(&mut self, id: u64) {
+        self.start_with(id, |config| config);
+    }
+
+    pub(crate) fn start_with(&mut self, id: u64, adapt: fn(Config) -> Config) {
         self.crash(id);
+        self.open(id, adapt).unwrap();
+    }
+
+    /// Forces a member whose disk loses power at the call `cut`, or after the start. Returns whether
+    /// the start was complete.
+    pub(crate) fn force_until_power_cut(&mut self, id: u64, cut: u64) -> bool {
+        self.crash(id);
+        self.disk(id).set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });
+        let opened = self.open(id, Config::forcing);
+        let files = self.disk(id).crashed_copy(quorate_vfs::CrashStyle::LoseAll, cut);
+        self.crash(id);
+        self.disks.insert(id, files);
+        opened.is_ok()
+    }
+
+    fn open(&mut self, id: u64, adapt: fn(Config) -> Config) -> anyhow::Result<()> {
         let members = (1..=self.founders).map(|id| (id, format!("member:{id}")));
         let config = Config::founder("data", id, members)
             .wal_segment_bytes(SEGMENT_BYTES)
             .keep_set_aside(Duration::from_mins(1))
             .byte_groups(|_| Ok(Blob::default()));
-        let config = (self.configure)(id, config);
+        let config = adapt((self.configure)(id, config));
         let backlog = Arc::<Backlog>::default();
         let now = Arc::<AtomicU64>::default();
         let mut random = SplitMix64::mixed(self.steps << 8 | id);
@@ -169,8 +192,7 @@ impl TestCluster {
             turns: Arc::new(NeverYield),
             random: Box::new(move || random.below(u64::MAX)),
         };
-        let (sides, member) =
-            simulation::open(&config, Blob::default(), env, &[]).unwrap().unwrap();
+        let (sides, member) = simulation::open(&config, Blob::default(), env, &[])?.unwrap();
         for other in self.running.values() {
             for (one, other) in [(&member, &other.member), (&other.member, &member)] {
                 let host = &other.process().host;
@@ -178,7 +200,8 @@ impl TestCluster {
                 one.process().peer_connected(host.identity.me);
             }
         }
-        self.running.insert(id, Running { sides, member, backlog, now });
+        self.running.insert(id, Running { sides, member, backlog, now, is_hung: false });
+        Ok(())
     }
 
     /// Ends a member's process. Its disk keeps all that was written.
@@ -219,6 +242,11 @@ impl TestCluster {
         if self.running.contains_key(&id) {
             self.pass(Duration::from_millis(400));
         }
+    }
+
+    /// Stops the writes of a member's log, or lets them go on.
+    pub(crate) fn hang(&mut self, id: u64, is_hung: bool) {
+        self.running.get_mut(&id).unwrap().is_hung = is_hung;
     }
 
     fn step(&mut self) {

@@ -159,7 +159,9 @@ pub(crate) fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<R
     };
     let advice = format!("the files of this member are damaged: {REPLACE_ADVICE}");
     // Only the program can empty a storage of its own.
-    let refusal = if !config.replaces_damaged || config.log_storage.is_some() {
+    let may_replace = config.replaces_damaged && config.log_storage.is_none();
+    // A successor has no data to force a cluster with.
+    let refusal = if !may_replace || config.forces_new_cluster {
         damage.context(advice)
     } else {
         tracing::warn!(damage = format!("{damage:#}"), "asking peers to replace this member");

@@ -321,6 +321,7 @@ fn host_config(config: &ServerConfig) -> HostConfig {
         snapshot_bytes_per_second: config.snapshot_bytes_per_second,
         command_versions: (COMMAND_VERSION_FIRST, COMMAND_VERSION),
         forces_new_cluster: config.forces_new_cluster,
+        forces_again: false,
         #[cfg(feature = "mutants")]
         breaks: config.breaks.of_host(),
     }

@@ -74,6 +74,7 @@ impl<T: Test> Disaster<'_, '_, T> {
         self.tell(format!("operator, member {} is forced", at + 1));
         self.world.members.get_mut(at).into_iter().for_each(|member| member.forces = true);
         self.start(at)?;
+        self.world.members.get_mut(at).into_iter().for_each(|member| member.forces = false);
         self.insist("reach group 0", |this| this.catch_up(at))?;
         if !self.is_lost(at) {
             return self.expect(at, self.owed_by(at)).map(drop);

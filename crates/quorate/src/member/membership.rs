@@ -41,8 +41,8 @@ pub enum MemberRole {
 }
 
 /// Every member accepts these calls, and each is safe to repeat. A change applies to all groups. It
-/// is recorded first, and then the leaders carry it out in steps that keep a running majority, so
-/// it may still complete after a timeout.
+/// is recorded first, and then the leaders carry it out in steps that keep a majority which can
+/// store entries, so it may still complete after a timeout.
 ///
 /// # Cancel safety
 /// Dropping the future of any of these calls is like a timeout: the change is made whole, or not at
@@ -132,9 +132,15 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for a witness, or the last voter of a group;
-    /// [`Error::Timeout`] while no majority of the other voters runs.
+    /// [`Error::DiskFull`] if the other voters' majority would need a full one;
+    /// [`Error::Timeout`] while no majority of them stores entries.
     pub async fn demote(&self, id: u64) -> Result<(), Error> {
-        self.change(|| Ok(Change::Demote(id))).await?;
+        let process = self.process();
+        self.change(|| {
+            process.node_of(id).map_or(Ok(()), |node| process.check_room_without(node))?;
+            Ok(Change::Demote(id))
+        })
+        .await?;
         self.until_role(id, |membership| &membership.learners).await
     }
 
@@ -147,14 +153,19 @@ impl<M: StateMachine> Member<M> {
     /// majority.
     ///
     /// # Errors
-    /// [`Error::NotAMember`]; [`Error::Invalid`] for the last voter; [`Error::Timeout`] while no
-    /// majority of the other voters runs, or a further group cannot do without the member yet.
+    /// [`Error::NotAMember`]; [`Error::Invalid`] for the last voter; [`Error::DiskFull`] if the
+    /// other voters' majority would need a full one; [`Error::Timeout`] while no majority of them
+    /// stores entries, or a further group cannot do without the member yet.
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
         // After a repeated call, the number is only in the record of a removed node.
         let known = || self.process().known().into_iter().filter(|record| record.id == id);
         let node = || known().max_by_key(Record::is_live).map(|record| record.node);
-        self.change(|| node().map(Change::Remove).ok_or(Error::NotAMember(id))).await?;
         let process = self.process();
+        self.change(|| {
+            let node = node().ok_or(Error::NotAMember(id))?;
+            process.check_room_without(node).map(|()| Change::Remove(node))
+        })
+        .await?;
         let first = &self.process().first.replica;
         let is_in = |it: Record| {
             let is_listed = first.members().contains(it.node)

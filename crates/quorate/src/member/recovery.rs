@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{anyhow, bail, ensure};
-use quorate_raft::{EntryId, GroupId, NodeId};
+use quorate_raft::{EntryId, GroupId, Index, NodeId};
 
 use super::Member;
 use crate::{
@@ -345,7 +345,7 @@ impl<M: StateMachine> Member<M> {
         standings: &Standings,
     ) -> anyhow::Result<()> {
         let records = &self.process().records_or_seed();
-        let last = backup.last();
+        let mut last = backup.last();
         let mut newest = None::<(EntryId, bool, u64)>;
         for (node, standing) in standings {
             let member = self.process().number_of(*node).unwrap_or_default();
@@ -357,6 +357,13 @@ impl<M: StateMachine> Member<M> {
             if standing.is_ahead_of(last) {
                 newest = newest.max(Some((standing.last, !node.is_witness(), member)));
             }
+        }
+        // The backup of another forced survivor ends at a high index, however little it has.
+        let own = self.process().group(GroupId(id)).filter(|_| records.is_lost(id));
+        let own = own.and_then(|it| it.store.forced_after().and(it.store.newest_file()));
+        if let Some(own) = own.filter(|it| it.last_command() > backup.last_command()) {
+            last.index = Index(backup.last_command());
+            newest = Some((EntryId { index: Index(own.last_command()), ..last }, true, self.id()));
         }
         if let Some(why) = backup.mismatch(id, records) {
             bail!(

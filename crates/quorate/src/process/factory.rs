@@ -112,7 +112,7 @@ impl Process {
             let file = SnapshotFile::open(displaced, &path)?;
             // The state has the commands that its snapshot knows of, and perhaps some of the tail.
             let later = library_state::tail_start(&file.head.library);
-            let index = later.filter(|it| *it > file.head.applied.index.0);
+            let index = later.filter(|it| *it != file.head.applied.index.0);
             let mut machine = self.call_factory(group)?;
             machine.position(Provenance::owner(self, group));
             machine.put_back(group, &file, index.unwrap_or(file.head.given))?;
@@ -153,6 +153,13 @@ impl Default for GroupSettings {
             spreads_leaders: true,
             preferred_leaders: BTreeSet::new(),
         }
+    }
+}
+
+impl GroupSettings {
+    /// Whether a step fails if it cannot copy the state that it destroys.
+    pub(crate) fn needs_copies(&self) -> bool {
+        !self.keeps_set_aside.is_zero()
     }
 }
 

@@ -90,6 +90,7 @@ impl Process {
             snapshot::remove_durably(&*self.host.vfs, &displaced)?;
             // Without a factory, the program has made the new state machine already.
             if self.config.groups.factory.is_some() {
+                self.keep_unapplied(group)?;
                 self.delete_ended_state(group, number > records.lineage(id).timeline)?;
             }
             store(true)?;

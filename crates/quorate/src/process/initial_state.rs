@@ -3,8 +3,7 @@
 //! A program may begin with data, and no entry holds that. So a replica takes a leader's first
 //! entry only after the two have compared their initial states. Every log that has a first entry
 //! therefore belongs to the state of the leader that wrote it. A later member whose state differs
-//! gets a snapshot. A founder that differs from the majority fails, since its data may be the only
-//! copy.
+//! gets a snapshot, and keeps a copy of its own. A founder that differs from the majority fails.
 
 use std::{
     collections::BTreeSet,
@@ -115,8 +114,13 @@ impl Group {
         self.replica.wake_machine();
     }
 
+    /// Whether the group's other first members have refused its last state machine.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.initial_state.lock().is_refused
+    }
+
     pub(crate) fn check_initial_state(&self) -> anyhow::Result<()> {
-        if !self.initial_state.lock().is_refused {
+        if !self.is_refused() {
             return Ok(());
         }
         let way_out = if self.is_first() {

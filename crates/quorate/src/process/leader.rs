@@ -4,6 +4,9 @@
 //! The end of a move is final. The leader confirms its term before it records one, and every leader
 //! of a further group reads the records anew before it adds a member. So no leader can act on an
 //! epoch before one that has ended.
+//!
+//! A member whose disk is full or hangs still answers heartbeats. So before the voters change, the
+//! leader appends a [`Probe`], and counts only the members that have stored it.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +15,7 @@ use std::{
 
 use quorate_host::{Inspection, SYSTEM_GROUP, Waiter};
 use quorate_node::{MembershipChange, Scope};
-use quorate_raft::{EntryId, GroupId, Membership, Mono, NodeId, PeerView, Role, Term};
+use quorate_raft::{EntryId, GroupId, Index, Membership, Mono, NodeId, PeerView, Role, Term};
 
 use super::{Group, Process, reports::GroupView, session_clock};
 use crate::{
@@ -24,6 +27,8 @@ use crate::{
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
 /// The shortest and the longest pause of a further group's leader that could take no step.
 const PAUSE_NS: (u64, u64) = (20_000_000, 1_000_000_000);
+/// The time for which a probe shows that a member can store entries.
+const PROBE_NS: u64 = 3_000_000_000;
 /// The most groups that one member moves at a time. Each move costs reads of the records, changes
 /// of members, an election and perhaps a snapshot.
 pub(super) const MOVES_MAX: usize = 32;
@@ -33,9 +38,30 @@ pub(super) const MOVES_MAX: usize = 32;
 pub(super) struct Pause {
     length_ns: u64,
     until: Mono,
+    probe: Option<Probe>,
+}
+
+/// An entry that the leader has appended since it learned of `targets`.
+#[derive(Debug)]
+struct Probe {
+    term: Term,
+    targets: Vec<Target>,
+    index: Index,
+    at: Mono,
 }
 
 impl Pause {
+    /// The index that a member must have stored, and whether that is proof enough. An old probe
+    /// still tells whether a new one is worth its entry.
+    fn proof(&self, seen: &Inspection, targets: &[Target], now: Mono) -> (Index, bool) {
+        match self.probe.as_ref().filter(|it| it.term == seen.term && it.targets == targets) {
+            Some(probe) if now.since(probe.at) < PROBE_NS => (probe.index, true),
+            // The log may have refused it.
+            Some(probe) => (probe.index.min(seen.last.index), false),
+            None => (Index(0), false),
+        }
+    }
+
     /// Takes one of the `turns` for a move. One that is stuck needs none, and so delays no other.
     fn takes_turn(&self, turns: &mut usize) -> bool {
         self.length_ns == PAUSE_NS.1 || turns.checked_sub(1).map(|left| *turns = left).is_some()
@@ -47,10 +73,11 @@ enum Step {
     Change(Membership),
     /// The leader is to lose its vote, so it hands over to a successor that takes it.
     Transfer(NodeId),
+    Probe,
 }
 
 /// The role that a replica is to get.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Target {
     node: NodeId,
     goal: Goal,
@@ -258,13 +285,22 @@ fn plan(
             let is_open = |node| {
                 id == SYSTEM_GROUP || process.may_have_open(process.node_with(&group, node), id)
             };
+            let now = process.host.clock.now();
+            let (stored, is_proven) = group.pause.lock().proof(&seen, &targets, now);
             let is_ready = |peer: &&PeerView| {
                 // A closed or failed replica acknowledges too, but must not take a voter's place.
                 peer.recent_active
                     && is_level(peer, &seen)
+                    && peer.match_index >= stored
                     && (from.voters.contains(&peer.node) || is_open(peer.node))
             };
-            let ready: BTreeSet<_> = seen.peers.iter().filter(is_ready).map(|it| it.node).collect();
+            let me = (seen.durable >= stored).then(|| group.replica.id());
+            let mut ready: BTreeSet<_> =
+                seen.peers.iter().filter(is_ready).map(|it| it.node).chain(me).collect();
+            // A group that has no room anyway may need the change to get some.
+            if process.has_room_with(&group, &from.voters) == Some(true) {
+                ready.retain(|it| !process.is_full(process.node_with(&group, *it)));
+            }
             // A successor without a state machine would hand over again, and so on for ever.
             let may_lead = |node: &NodeId| {
                 let is_reachable =
@@ -275,10 +311,19 @@ fn plan(
                 // This leader would soon refuse all proposals.
                 return seen.voters.into_iter().find(may_lead).map(Step::Transfer);
             }
-            next_step(group.replica.id(), &from, &targets, &ready, &may_lead).or_else(|| {
-                let to = Membership { lease_ms: lease_ms(&process, &from), ..from.clone() };
-                (to != from).then_some(Step::Change(to))
-            })
+            match next_step(group.replica.id(), &from, &targets, &ready, &may_lead) {
+                Some(Step::Change(to)) if to.voters == from.voters => Some(Step::Change(to)),
+                Some(_) if !is_proven => {
+                    let index = seen.last.index.next();
+                    group.pause.lock().probe = Some(Probe { term, targets, index, at: now });
+                    Some(Step::Probe)
+                }
+                Some(step) => Some(step),
+                None => {
+                    let to = Membership { lease_ms: lease_ms(&process, &from), ..from.clone() };
+                    (to != from).then_some(Step::Change(to))
+                }
+            }
         });
         take(group, from, step);
     };
@@ -293,8 +338,8 @@ pub(super) fn is_level(peer: &PeerView, seen: &Inspection) -> bool {
 
 fn take(group: Arc<Group>, from: Membership, step: Option<Step>) {
     let mut pause = group.pause.lock();
-    if matches!(step, Some(Step::Change(_))) || group.is_first() {
-        *pause = Pause::default();
+    if matches!(step, Some(Step::Change(_) | Step::Probe)) || group.is_first() {
+        (pause.length_ns, pause.until) = Default::default();
     } else {
         pause.length_ns = (2 * pause.length_ns).clamp(PAUSE_NS.0, PAUSE_NS.1);
         pause.until = group.replica.host.clock.now().after(pause.length_ns);
@@ -308,6 +353,11 @@ fn take(group: Arc<Group>, from: Membership, step: Option<Step>) {
             return replica.change_members(MembershipChange { from, to }, Waiter::Call(done));
         }
         Some(Step::Transfer(to)) => group.replica.transfer_leader(to),
+        Some(Step::Probe) => {
+            let news = Arc::clone(&group.news);
+            let done = Waiter::Call(Box::new(move |_| news.wake_ticker()));
+            group.propose(&Command::NOTHING, Scope::Anywhere, Some(done));
+        }
         None => {}
     }
     group.is_changing.store(false, SeqCst);
@@ -334,7 +384,7 @@ fn next_step(
         return Some(Step::Change(to));
     }
     let is_viable = |to: &Membership| {
-        let running = to.voters.iter().filter(|node| **node == me || ready.contains(node));
+        let running = to.voters.intersection(ready);
         let witnesses = to.voters.iter().filter(|node| node.is_witness());
         2 * running.count() > to.voters.len() && 2 * witnesses.count() <= to.voters.len()
     };
@@ -374,47 +424,4 @@ fn next_step(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Goal::*, *};
-
-    fn membership(voters: &[u64], learners: &[u64]) -> Membership {
-        let learners = learners.iter().copied().map(NodeId).collect();
-        Membership { learners, ..Membership::of_voters(voters.iter().copied().map(NodeId)) }
-    }
-
-    /// The step of leader 1, where the node `n` has the `n`th goal.
-    fn step(from: &Membership, goals: &[Goal], ready: &[u64]) -> Option<Step> {
-        let target = |(id, &goal)| Target { node: NodeId(id), goal, is_final: goal == Removed };
-        let targets: Vec<_> = (1..).zip(goals).map(target).collect();
-        let ready: BTreeSet<_> = ready.iter().copied().map(NodeId).collect();
-        next_step(NodeId(1), from, &targets, &ready, &|node| ready.contains(node))
-    }
-
-    #[test]
-    fn moves_beyond_the_limit_wait_unless_they_are_stuck() {
-        let mut turns = MOVES_MAX;
-        let stuck = Pause { length_ns: PAUSE_NS.1, until: Mono(0) };
-        assert!(stuck.takes_turn(&mut turns));
-        assert_eq!((0..100).filter(|_| Pause::default().takes_turn(&mut turns)).count(), MOVES_MAX);
-        assert!(stuck.takes_turn(&mut turns));
-    }
-
-    #[test]
-    fn no_step_leaves_the_voters_without_a_running_majority() {
-        let three = membership(&[1, 2, 3], &[]);
-        let learning = membership(&[1, 2, 3], &[4]);
-        let change = |voters, learners| Some(Step::Change(membership(voters, learners)));
-        assert_eq!(step(&three, &[Voter; 4], &[2]), change(&[1, 2, 3], &[4]));
-        assert_eq!(step(&learning, &[Voter; 4], &[2, 3]), None);
-        assert_eq!(step(&learning, &[Voter; 4], &[2, 4]), change(&[1, 2, 3, 4], &[]));
-        assert_eq!(step(&three, &[Voter, Voter, Removed], &[3]), None);
-        assert_eq!(step(&three, &[Voter, Voter, Removed], &[2]), change(&[1, 2], &[]));
-        assert_eq!(step(&three, &[Voter, Removed, Removed], &[2, 3]), change(&[1], &[]));
-        assert_eq!(step(&three, &[Removed, Voter, Voter], &[2]), None);
-        assert_eq!(step(&three, &[Voter, Voter, Learner], &[3]), None);
-        assert_eq!(
-            step(&three, &[Removed, Voter, Voter], &[2, 3]),
-            Some(Step::Transfer(NodeId(2)))
-        );
-    }
-}
+mod tests;

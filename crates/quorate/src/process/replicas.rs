@@ -253,10 +253,15 @@ impl Process {
         let fence = &self.router.fence;
         let Group { reader, reserve, .. } = &*self.first;
         let shared = Surroundings { host, news: &self.news, reader, fence, reserve };
+        let is_alone = first.voters == [host.identity.me].into();
         let (group, _) =
             Group::new(shared, id, incarnation, first, host.make_bare_state(id)?, number)?;
         if group.store.newest_file().is_none() && !host.identity.me.is_witness() {
             group.store.note_unsaved(Unsaved::Awaited)?;
+            if is_alone {
+                startup::begin_late(&self.first, &group.store)?;
+                group.replica.set_applied(group.store.applied().index.0);
+            }
         }
         let behind = Arc::clone(host);
         let added = move |outcome: Result<(), _>| {

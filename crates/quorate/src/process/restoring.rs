@@ -329,7 +329,7 @@ impl Process {
             _ if own.is_some_and(|own| own.has_state) => None,
             Some(copy) => Some(copy.path),
             None if index > 0 => None,
-            None => Some(self.keep_unapplied(id, machine.freeze(id, 0, 0)?)?),
+            None => Some(self.keep_overwritten(id, machine.freeze(id, 0, 0)?)?),
         };
         match kept {
             Some(path) => snapshot::link(&self.host, &path, &displaced)?,

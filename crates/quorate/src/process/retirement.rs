@@ -17,8 +17,10 @@ use super::{Group, Process, ReplicaPhase, answers::reason, spare::Cover};
 use crate::{
     FatalError,
     fatal::catch,
-    replicated::{Answer, CopyOutcome, Origin, Provenance, Records, SeenReplica, StoredCopy},
-    snapshot::set_aside,
+    replicated::{
+        Answer, CopyOutcome, Origin, Provenance, Records, SeenReplica, StoredCopy, library_state,
+    },
+    snapshot::{SnapshotFile, set_aside},
 };
 
 const NO_COPY: &str = "the replica needs a copy in `set-aside`, unless the member runs with \
@@ -229,7 +231,9 @@ impl Process {
         }
         let copy = StoredCopy::of(group, base, last.index)?;
         let is_last = !matches!(purpose, Purpose::End(End::Discarded | End::Replaced));
-        let has_state = !copy.lacks_state() && copy.head().applied.index.0 > 0;
+        let has_state = !copy.lacks_state()
+            && copy.head().applied.index.0 > 0
+            && group.store.continues_after().is_none();
         // That state is not this replica's, and its predecessor's copy has it.
         let is_leftover = group.began_with_leftover.load(SeqCst) && last.index.0 == 0;
         let is_export = is_last
@@ -330,7 +334,10 @@ impl Process {
         };
         let position = machine.position(Provenance::owner(self, id));
         // A state that has applied nothing may hold imported data.
-        let is_first = group.store.newest_file().is_none() && copy.head().applied.index.0 == 0;
+        let continues = group.store.continues_after().is_some();
+        let is_unsaved =
+            |it: Arc<SnapshotFile>| !it.has_state && (continues || !it.replaces_state());
+        let is_first = copy.head().given == 0 && group.store.newest_file().is_none_or(is_unsaved);
         let Some((index, owner)) = position.filter(|(index, _)| *index > 0 || is_first) else {
             anyhow::ensure!(!copy.follows_unsaved(), "no file holds the state that it began with");
             return copy.write(group, None, path, 0);
@@ -339,8 +346,9 @@ impl Process {
         let exported = catch(|| {
             Provenance::of(self, group).check_start(index, owner)?;
             anyhow::ensure!(index >= head.given, "the state on disk is older than its log");
-            let state =
-                (machine.freeze(id, index, copy.version()?)?, index.max(head.applied.index.0));
+            let held = library_state::tail_start(&head.library).filter(|_| continues);
+            let held = index.max(held.unwrap_or(head.applied.index.0));
+            let state = (machine.freeze(id, index, copy.version()?)?, held);
             copy.write(group, Some(state), path, 0)
         });
         if exported.is_ok() || copy.lacks_state() || group.store.unsaved().is_some() {
@@ -353,7 +361,9 @@ impl Process {
     /// What remains of the state of `group`, if its copy can be restored up to `last`.
     pub(super) fn cover(&self, group: &Group, owner: u64, last: u64) -> Cover {
         let is_replaced = group.store.later_file().is_some_and(|it| it.replaces_state());
-        if is_replaced || self.has_leftover(group, owner) {
+        if let Some(end) = group.store.continues_after() {
+            Cover::UpTo(end)
+        } else if is_replaced || self.has_leftover(group, owner) {
             Cover::Leftover
         } else {
             Cover::UpTo(last)

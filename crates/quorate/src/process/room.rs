@@ -5,7 +5,7 @@
 //! peers, which refuse commands only if the voters with room are no majority.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::Ordering::{Relaxed, SeqCst},
@@ -113,7 +113,31 @@ impl Process {
 
     /// Whether `node` has said of late that it is too full to lead.
     pub(super) fn is_full(&self, node: NodeId) -> bool {
-        self.rooms.lock().peers.get(&node).is_some_and(|(room, _)| room.is_full)
+        let rooms = self.rooms.lock();
+        let own = rooms.told.as_ref().filter(|_| node == self.host.identity.me);
+        own.or_else(|| rooms.peers.get(&node)).is_some_and(|(room, _)| room.is_full)
+    }
+
+    /// Whether a majority of these `voters` of `group` runs and has room. `None` if none runs.
+    pub(super) fn has_room_with(&self, group: &Group, voters: &BTreeSet<NodeId>) -> Option<bool> {
+        let room_of = |voter: &NodeId| {
+            let node = self.node_with(group, *voter);
+            let is_running = node == self.host.identity.me || !self.is_silent(node);
+            is_running.then(|| u64::from(!self.is_full(node)))
+        };
+        let room = room_of_majority(&voters.iter().map(room_of).collect::<Vec<_>>());
+        (room != u64::MAX).then_some(room > 0)
+    }
+
+    /// Refuses to take the vote of `node` if a group here would then depend on a full member.
+    pub(crate) fn check_room_without(&self, node: NodeId) -> Result<(), Error> {
+        let would_stop = |group: &Arc<Group>| {
+            let mut voters = group.replica.members().voters;
+            self.has_room_with(group, &voters) == Some(true)
+                && voters.remove(&self.replica_on(group, node))
+                && self.has_room_with(group, &voters) == Some(false)
+        };
+        if self.groups().iter().any(would_stop) { Err(Error::DiskFull) } else { Ok(()) }
     }
 
     pub(super) fn take_room(&self, sender: NodeId, body: &[u8]) {

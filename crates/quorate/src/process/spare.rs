@@ -29,7 +29,7 @@ pub(super) enum Cover {
 
 /// Checks that a state at `index` may be destroyed. `is_own` says that this directory's log has
 /// made it: the indexes of another log prove nothing. A state at index 0 may hold imported data, so
-/// its replica saves it, or else [`Process::keep_unapplied`].
+/// the caller must copy it.
 fn check_spare(group: GroupId, index: u64, is_own: bool, cover: Cover) -> anyhow::Result<()> {
     let why = match cover {
         _ if index == 0 => return Ok(()),
@@ -60,8 +60,8 @@ impl Process {
         Ok(Some(index))
     }
 
-    /// Sets aside a state on disk that has applied nothing, before it is overwritten.
-    pub(crate) fn keep_unapplied(
+    /// Sets aside a state on disk that the operator's restore is about to overwrite.
+    pub(crate) fn keep_overwritten(
         &self,
         id: GroupId,
         state: FrozenState,
@@ -95,6 +95,25 @@ impl Process {
         self.delete_state(id.0)
     }
 
+    /// Keeps a state on disk that has applied nothing, before a new replica clears its place. It may
+    /// have been put there since the last one ended. It blocks.
+    pub(super) fn keep_unapplied(&self, id: GroupId) -> anyhow::Result<()> {
+        // `delete_ended_state` judges a state that cannot be opened.
+        let opened =
+            self.config.groups.on_deleted.as_ref().and_then(|_| self.call_factory(id).ok());
+        let Some(mut machine) = opened else { return Ok(()) };
+        let kept = catch(move || match machine.position(Provenance::owner(self, id)) {
+            Some((0, _)) => {
+                self.first.store.keep_unapplied(&self.host, id, || machine.freeze(id, 0, 0))
+            }
+            _ => Ok(()),
+        });
+        kept.or_else(|error| {
+            let why = "the old state cannot be copied; if it is damaged, move its files away";
+            if self.config.groups.needs_copies() { Err(error.context(why)) } else { Ok(()) }
+        })
+    }
+
     /// Whether `group` is still to be filled, and a state with this `owner` is left from its
     /// predecessor. Without `on_group_deleted` nothing has deleted that.
     pub(super) fn has_leftover(&self, group: &Group, owner: u64) -> bool {
@@ -115,12 +134,14 @@ impl Process {
     }
 
     /// Checks that `group` may begin with a state on disk at `index`, which has stored `owner`.
+    /// If a snapshot is to replace a state that has no copy, `keep` first makes one.
     pub(crate) fn check_opening(
         &self,
         group: &Group,
         provenance: &Provenance,
         index: u64,
         owner: u64,
+        keep: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let id = group.replica.group;
         let is_own = Provenance::is_own(self, id, owner);
@@ -134,20 +155,34 @@ impl Process {
             group.began_with_leftover.store(true, SeqCst);
             return Ok(());
         };
-        // `Start::Restore` and a leader's snapshot are meant to replace whatever is on disk.
-        if file.has_state && (group.incarnation == 0 || file.head.installed.is_some()) {
+        let continues = group.store.continues_after().is_some();
+        if continues && (index > 0 || !file.has_state) {
+            return provenance.check_start(index, owner);
+        }
+        // The installation of a leader's snapshot was interrupted.
+        if file.has_state && file.head.installed.is_some() && is_own && !continues {
             return Ok(());
         }
-        // The state must be left from a predecessor, a trial or an earlier attempt. One that stores
-        // no owner cannot show that, so a file marks the first attempt.
+        // A state that stores no owner cannot show that it is from an earlier attempt, so a file
+        // marks the first one.
         let mark = snapshot::restoring_path(&self.host, id);
-        let is_leftover = owner != 0
-            || set_aside::exists(&self.host, &mark)
-            || (group.incarnation > 0 && self.config.groups.factory.is_some())
-            || (file.has_state && self.has_set_aside(id));
-        let cover = if is_leftover { Cover::Leftover } else { Cover::Nothing };
-        let checked = check_spare(id, index, is_own, cover);
-        checked.map_err(|it| if file.has_state { it } else { loading::not_empty(id, index) })?;
+        let is_repeated = set_aside::exists(&self.host, &mark);
+        // `Start::Restore` and a leader's snapshot are meant to replace whatever is on disk.
+        let is_meant = file.has_state && (group.incarnation == 0 || file.head.installed.is_some());
+        if !is_meant {
+            // The state must be left from a predecessor, a trial or an earlier attempt.
+            let is_leftover = owner != 0
+                || is_repeated
+                || (group.incarnation > 0 && self.config.groups.factory.is_some())
+                || (file.has_state && self.has_set_aside(id));
+            let cover = if is_leftover { Cover::Leftover } else { Cover::Nothing };
+            let checked = check_spare(id, index, is_own, cover);
+            checked
+                .map_err(|it| if file.has_state { it } else { loading::not_empty(id, index) })?;
+        }
+        if file.has_state && !is_repeated && (is_meant || index == 0) {
+            keep()?;
+        }
         Ok(write_durably(&*self.host.vfs, &mark, &[])?)
     }
 

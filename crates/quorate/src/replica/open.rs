@@ -7,7 +7,7 @@ use quorate_vfs::RealVfs;
 
 use super::Replica;
 use crate::{
-    Config, FatalError, Hosted, Machine, Member, RestoreOptions, StateMachine, Witness,
+    Config, FatalError, FatalKind, Hosted, Machine, Member, RestoreOptions, StateMachine, Witness,
     jobs::JobPool, startup, threads,
 };
 
@@ -40,7 +40,11 @@ pub enum Start {
     /// when a majority is permanently lost; commands that never reached this member are lost too.
     /// Members of the old cluster are refused from then on; add new ones.
     ///
-    /// It has no effect if the previous start had it too.
+    /// The indexes of all groups go on from the time of day, in microseconds since 1970, so they are
+    /// above those of the old cluster, and of any survivor that was forced earlier.
+    ///
+    /// The start either forces or fails. It fails with an empty directory, and if the previous start
+    /// had it too and members were added since: an option that is left on never splits a cluster.
     Force,
 }
 
@@ -97,7 +101,18 @@ impl Config {
                 }
                 outcome => outcome.map(|()| self),
             },
-            Start::Force => Ok(self.forcing()),
+            Start::Force => {
+                anyhow::ensure!(
+                    startup::is_used(&RealVfs, &self),
+                    FatalKind::Config.error(format!(
+                        "no cluster is forced: {} holds no member. Force a survivor that has its \
+                         directory. A new member joins with `Start::Resume`, and a new cluster is \
+                         opened once with `Start::Found`",
+                        self.data_dir.display()
+                    ))
+                );
+                Ok(self.forcing())
+            }
         }
     }
 }

@@ -8,11 +8,12 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_raft::Index;
 use siphasher::sip::SipHasher13;
 
 use super::Replicated;
 use crate::{
-    FatalKind, StateMachine,
+    FatalKind, FrozenState, StateMachine,
     codec::{Decoder, Encoder},
     fatal::catch,
     machine::ContentHashes,
@@ -23,6 +24,10 @@ use crate::{
 #[cfg(test)]
 #[cfg(feature = "serde")]
 mod tests;
+
+const NO_COPY: &str = "the state machine's present state is to be replaced, and cannot be copied \
+    first. Make room, move its files away, or give the copy up with \
+    `Config::keep_set_aside(Duration::ZERO)`";
 
 /// Two streams of the same data may differ by so many bytes, as by the digits of a time.
 const STREAM_SLACK_BYTES: u64 = 16;
@@ -42,6 +47,18 @@ pub(crate) struct Fingerprint {
 }
 
 impl Fingerprint {
+    /// `None` if the state cannot be written.
+    pub(crate) fn of(state: FrozenState, program: u64) -> Option<Self> {
+        if let Some(typed) = state.typed() {
+            let ContentHashes { whole, collections } =
+                catch(|| Ok(typed.content_hashes())).ok()??;
+            return Some(Self { whole, collections, stream_bytes: 0, program });
+        }
+        let mut tally = Tally(SipHasher13::new(), 0);
+        write_frozen(state, &mut tally).ok()?;
+        Some(Self { whole: tally.0.finish(), collections: 0, stream_bytes: tally.1, program })
+    }
+
     /// Whether the states differ by more than a start time or a member's id would explain.
     pub(crate) fn has_other_data_than(self, other: Self) -> bool {
         self.program == other.program
@@ -87,6 +104,7 @@ impl<M: StateMachine> Replicated<M> {
     pub(super) fn begin(&mut self, process: &Process) -> anyhow::Result<()> {
         let newest = self.state.group.store.newest_file();
         if let Some(file) = newest.as_deref().filter(|it| !it.is_initial()) {
+            self.check_given_state()?;
             self.become_file(file)?;
         }
         let group = Arc::clone(&self.state.group);
@@ -99,8 +117,8 @@ impl<M: StateMachine> Replicated<M> {
         let is_new = group.log_end.load(SeqCst).max(group.reached.load(SeqCst)) == 0;
         match (newest.filter(|it| it.is_initial()), group.store.unsaved()) {
             (Some(file), _) if own.is_some_and(|own| own.whole == file.head.given) => {}
-            (Some(file), _) if !is_new => {
-                self.return_to(process, &file)?;
+            (Some(file), _) if !is_new || self.resumes_founding(process) => {
+                self.return_to(&file)?;
                 own = self.fingerprint();
             }
             (None, Some(Unsaved::Began(first))) if !is_new => self.check_unsaved(first, own)?,
@@ -111,11 +129,70 @@ impl<M: StateMachine> Replicated<M> {
         Ok(())
     }
 
+    /// Whether this is a founder without entries that is to go on with the state it has saved. Only
+    /// `Start::Found`, or a new state machine after a refusal, brings another.
+    fn resumes_founding(&self, process: &Process) -> bool {
+        let group = &self.state.group;
+        if group.is_first() {
+            return process.config.seeds.is_none() && !process.config.founds_implicitly;
+        }
+        group.is_member() && !group.is_refused()
+    }
+
+    /// Before a forced snapshot's commands are applied to the state that the program has passed,
+    /// checks or records that state.
+    fn check_given_state(&self) -> anyhow::Result<()> {
+        let store = &self.state.group.store;
+        match store.unsaved().filter(|_| self.state.position.lock().on_disk == 0) {
+            Some(Unsaved::Began(first)) => self.check_unsaved(first, self.fingerprint()),
+            Some(Unsaved::Awaited) => store.note_unsaved(Unsaved::Began(self.fingerprint())),
+            None => Ok(()),
+        }
+    }
+
+    /// Copies the state on disk, which has applied `index`, before a start overwrites it.
+    pub(super) fn keep_on_disk(&self, process: &Process, index: u64) -> anyhow::Result<()> {
+        if index == 0 {
+            return self.demand_copy(self.keep_unapplied());
+        }
+        let id = self.state.group.replica.group;
+        let frozen = self.state.freeze_within(Index(index));
+        let kept = frozen.and_then(|(_, state, _)| process.keep_overwritten(id, state));
+        self.demand_copy(kept.map(drop))
+    }
+
+    /// Copies a state that no entry has reached, before a leader's snapshot replaces it.
+    pub(super) fn keep_before_install(&self) -> anyhow::Result<()> {
+        let group = &self.state.group;
+        let host = &group.replica.host;
+        if self.applied.index.0.max(self.state.position.lock().on_disk) > 0
+            || host.identity.me.is_witness()
+        {
+            return Ok(());
+        }
+        if let Some(file) = group.store.newest_file().filter(|it| it.is_initial()) {
+            return self.demand_copy(group.store.keep_initial(host, &file));
+        }
+        let kept = self.keep_unapplied();
+        // The program still has the source of a state in memory that no snapshot can hold.
+        if self.is_on_disk { self.demand_copy(kept) } else { Ok(()) }
+    }
+
+    fn keep_unapplied(&self) -> anyhow::Result<()> {
+        let group = &self.state.group;
+        let freeze = || Ok(self.state.freeze()?.1);
+        group.store.keep_unapplied(&group.replica.host, group.replica.group, freeze)
+    }
+
+    fn demand_copy(&self, kept: anyhow::Result<()>) -> anyhow::Result<()> {
+        if self.needs_copies { kept.context(NO_COPY) } else { Ok(()) }
+    }
+
     /// Replaces the state that the program has passed with the initial one in `file`.
-    fn return_to(&self, process: &Process, file: &SnapshotFile) -> anyhow::Result<()> {
+    fn return_to(&self, file: &SnapshotFile) -> anyhow::Result<()> {
         let restore = || {
             if self.is_on_disk {
-                process.keep_unapplied(self.state.group.replica.group, self.state.freeze()?.1)?;
+                self.demand_copy(self.keep_unapplied())?;
             }
             let _watched = self.state.group.watchdog.watch();
             self.state.restore(file)
@@ -156,27 +233,14 @@ impl<M: StateMachine> Replicated<M> {
         let version = self.state.machine().ok()?.read().declared_version();
         let name = std::any::type_name::<M>();
         let program = hash(|to| to.bytes(name).u64(size_of::<M>() as u64).u64(version.into()));
-        if let Some(typed) = state.typed() {
-            let ContentHashes { whole, collections } =
-                catch(|| Ok(typed.content_hashes())).ok()??;
-            return Some(Fingerprint { whole, collections, stream_bytes: 0, program });
-        }
-        let mut tally = Tally(SipHasher13::new(), 0);
-        write_frozen(state, &mut tally).ok()?;
-        Some(Fingerprint {
-            whole: tally.0.finish(),
-            collections: 0,
-            stream_bytes: tally.1,
-            program,
-        })
+        Fingerprint::of(state, program)
     }
 
     /// Saves the state, so that neither a later start nor a copy of the log lacks it. If that
     /// fails, it records the lack.
     fn record(&self, own: Option<Fingerprint>) -> anyhow::Result<()> {
         let store = &self.state.group.store;
-        // Nothing was applied to the state that an earlier run began with.
-        store.forget_initial()?;
+        store.forget_initial(&self.state.group.replica.host)?;
         if let Some(own) = own {
             let (head, state) = self.state.freeze()?;
             self.bear(store.save(Head { given: own.whole, ..head }, Some(state), Pace::Full))?;

@@ -162,6 +162,23 @@ pub(crate) fn tail_start(bytes: &[u8]) -> Option<u64> {
     split_tail(bytes).ok()?.0.map(|tail| tail.state_index)
 }
 
+/// The index of the last command in the tail of an encoded state; 0 if the tail is empty.
+pub(crate) fn tail_end(bytes: &[u8]) -> Option<u64> {
+    split_tail(bytes).ok()?.0.map(|tail| tail.commands.last().map_or(0, |it| it.0))
+}
+
+/// The index of the last program's command in the tail of an encoded state.
+pub(crate) fn last_tail_command(bytes: &[u8]) -> Option<u64> {
+    let is_programs =
+        |command| matches!(Command::decode(command), Some(Command::Plain(_) | Command::Once(..)));
+    split_tail(bytes).ok()?.0?.commands.iter().rfind(|it| is_programs(it.1)).map(|it| it.0)
+}
+
+/// As [`initial`], with a tail that says that the group has had no command.
+pub(crate) fn empty_tail() -> Vec<u8> {
+    with_tail(&Tail { state_index: 0, commands: Vec::new() }, &initial())
+}
+
 /// The encoded state of a group without entries.
 pub(crate) fn initial() -> Vec<u8> {
     encode(&Records::default(), &Sessions::default())

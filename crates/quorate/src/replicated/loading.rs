@@ -6,7 +6,7 @@ use quorate_raft::GroupId;
 use super::{
     Answers, Records,
     applying::{Applying, Batch},
-    library_state,
+    library_state, on_disk,
     shared::Position,
     versions,
 };
@@ -45,7 +45,7 @@ pub(crate) fn try_file<M: StateMachine>(
     group: GroupId,
     file: &SnapshotFile,
 ) -> anyhow::Result<()> {
-    load(machine, group, file).map(drop)
+    load(machine, group, file, false).map(drop)
 }
 
 /// The error of a state on disk that a backup without a state cannot overwrite.
@@ -59,22 +59,25 @@ pub(crate) fn not_empty(group: GroupId, index: u64) -> anyhow::Error {
 }
 
 /// Restores `file`, and applies its tail. If it has neither a state nor a tail, the state machine
-/// must have the state on its own disk.
+/// must have the state on its own disk. With `continues`, the tail is the replica's own old log, in
+/// which a state on disk goes on.
 pub(super) fn load<M: StateMachine>(
     machine: &mut M,
     group: GroupId,
     file: &SnapshotFile,
+    continues: bool,
 ) -> anyhow::Result<(Records, Position)> {
     versions::check_file(machine, group, file)?;
     let Head { applied, given, library, .. } = &file.head;
     let (tail, library) = library_state::split_tail(library)?;
     let (records, sessions) = library_state::decode(library)?;
     let mut position = Position { applied: *applied, given: *given, on_disk: 0, sessions };
-    if file.has_state {
+    let has_begun = continues && machine.applied_on_disk().is_some_and(|index| index > 0);
+    if file.has_state && !has_begun {
         position.given = tail.as_ref().map_or(applied.index.0, |it| it.state_index);
         position.on_disk = tail.as_ref().map_or(0, |it| it.state_index);
         read_state(machine, group, file, position.given)?;
-    } else if let Some(tail) = &tail {
+    } else if let Some(tail) = tail.as_ref().filter(|_| !continues) {
         // The tail has all commands. A state on disk has some if an earlier attempt was cut off.
         position.on_disk = machine.applied_on_disk().unwrap_or(0);
         ensure!(
@@ -82,7 +85,8 @@ pub(super) fn load<M: StateMachine>(
             not_empty(group, position.on_disk)
         );
     } else {
-        position.on_disk = machine.applied_on_disk().ok_or_else(|| {
+        let in_memory = (continues && *given == 0).then_some(0);
+        position.on_disk = machine.applied_on_disk().or(in_memory).ok_or_else(|| {
             FatalKind::Mismatch.error("this directory belongs to an on-disk state machine")
         })?;
         ensure!(
@@ -94,6 +98,15 @@ pub(super) fn load<M: StateMachine>(
                 refill_advice(group)
             ))
         );
+        let index = position.on_disk;
+        let is_its_command = |(at, command): &(u64, &[u8])| {
+            *at == index
+                && matches!(Command::decode(command), Some(Command::Plain(_) | Command::Once(..)))
+        };
+        let is_in_tail = || tail.iter().flat_map(|it| &it.commands).any(is_its_command);
+        if continues && index != *given && index <= applied.index.0 && !is_in_tail() {
+            return Err(on_disk::mismatch(group, index, on_disk::NO_COMMAND));
+        }
     }
     let mut applying = Applying {
         id: group,

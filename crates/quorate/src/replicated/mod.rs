@@ -89,6 +89,8 @@ pub struct Replicated<M: StateMachine> {
     noticed: u64,
     /// For an async state machine: whether its runtime runs while the member stops.
     stops_async: Option<Arc<AtomicBool>>,
+    /// Whether a state stays if it cannot be copied.
+    needs_copies: bool,
     counters: Arc<Counters>,
     /// The promised interface says that this type is not `Sync`.
     not_sync: PhantomData<Cell<()>>,
@@ -138,11 +140,6 @@ impl<M: StateMachine> Replicated<M> {
         let on_disk = machine.applied_on_disk();
         let owner = machine.claim_on_disk(provenance.owner);
         let index = on_disk.unwrap_or(0);
-        match group.store.newest_file() {
-            Some(file) if file.replaces_state() && on_disk.is_none() => {}
-            _ => process.check_opening(&group, &provenance, index, owner)?,
-        }
-        group.is_on_disk.get_or_init(|| on_disk.is_some());
         let stops_async = machine.needs_executor().then(|| Arc::clone(&process.stops_async));
         let state = Arc::new(SharedState::new(group, machine));
         state.position.lock().on_disk = index;
@@ -158,9 +155,16 @@ impl<M: StateMachine> Replicated<M> {
             writing: None,
             noticed: 0,
             stops_async,
+            needs_copies: process.config.groups.needs_copies(),
             counters: Arc::clone(&process.counters),
             not_sync: PhantomData,
         };
+        let group = &this.state.group;
+        if this.is_on_disk || store.newest_file().is_none_or(|it| !it.replaces_state()) {
+            let keep = || this.keep_on_disk(process, index);
+            process.check_opening(group, &provenance, index, owner, keep)?;
+        }
+        group.is_on_disk.get_or_init(|| this.is_on_disk);
         this.begin(process)?;
         if this.is_on_disk && store.newest_file().is_some() {
             process.end_opening(&this.state.group);
@@ -178,11 +182,12 @@ impl<M: StateMachine> Replicated<M> {
     /// that an interrupted restore is repeated.
     fn become_file(&mut self, file: &SnapshotFile) -> anyhow::Result<()> {
         let _watched = self.state.group.watchdog.watch();
+        let continues = self.state.group.store.continues_after().is_some();
         self.state.restore(file)?;
         self.applied = file.head.applied;
         self.state.group.log.since.store(0, Relaxed);
         self.answers.is_news = true;
-        if self.is_on_disk && file.has_state {
+        if self.is_on_disk && (file.has_state || continues) {
             let head = Head { installed: file.head.installed.clone(), ..self.state.sync()? };
             self.bear(self.state.group.store.save(head, None, Pace::Full))?;
         } else if library_state::split_tail(&file.head.library)?.0.is_some() {
@@ -396,6 +401,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     }
 
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
+        self.keep_before_install()?;
         let file = self.state.group.store.install(install)?;
         self.become_file(&file)
     }

@@ -14,6 +14,8 @@ use crate::{
     process::{Group, Process, successor},
 };
 
+pub(super) const NO_COMMAND: &str = "the log has no command there";
+
 /// The facts about a group's log that its state on disk must agree with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Provenance {
@@ -24,6 +26,8 @@ pub(crate) struct Provenance {
     inherited: Option<u64>,
     /// The last index of the log at the start; `None` if a leader may still have to fill it.
     log_end: Option<u64>,
+    /// The last index before a forced start, and the one from which the log went on.
+    skipped: Option<(u64, u64)>,
 }
 
 fn named(directory: NodeId, group: GroupId) -> u64 {
@@ -40,7 +44,7 @@ impl Provenance {
     fn of_directory(process: &Process, group: GroupId) -> Self {
         let is_successor = process.local.lock().is_successor;
         let inherited = is_successor.then(|| named(process.host.identity.me, group));
-        Self { group, owner: Self::owner(process, group), inherited, log_end: None }
+        Self { group, owner: Self::owner(process, group), inherited, log_end: None, skipped: None }
     }
 
     pub(crate) fn of(process: &Process, group: &Group) -> Self {
@@ -48,7 +52,8 @@ impl Provenance {
         // A successor was added after the last entry that its predecessor applied.
         let is_filling = this.inherited.is_some() && !group.began_as_member.load(SeqCst);
         let log_end = group.log_end.load(SeqCst).max(group.reached.load(SeqCst));
-        Self { log_end: (!is_filling).then_some(log_end), ..this }
+        let skipped = group.store.continues_after().map(|it| (it, group.store.applied().index.0));
+        Self { log_end: (!is_filling).then_some(log_end), skipped, ..this }
     }
 
     /// Whether a state of `group` that has stored `owner` may have been made in this directory.
@@ -64,11 +69,16 @@ impl Provenance {
     /// Checks the index and the owner that the state has stored.
     pub(crate) fn check_start(&self, index: u64, owner: u64) -> anyhow::Result<()> {
         if !self.accepts(owner) {
-            return Err(self.mismatch(index, "it belongs to another data directory or group"));
+            return Err(mismatch(
+                self.group,
+                index,
+                "it belongs to another data directory or group",
+            ));
         }
-        match self.log_end {
+        let old_end = self.skipped.filter(|(_, base)| index <= *base).map(|(end, _)| end);
+        match old_end.or(self.log_end) {
             Some(end) if end < index => {
-                Err(self.mismatch(index, &format!("the log ends at {end}")))
+                Err(mismatch(self.group, index, &format!("the log ends at {end}")))
             }
             _ => Ok(()),
         }
@@ -77,17 +87,17 @@ impl Provenance {
     /// Checks that the replay's last command, at `given`, is the state's last one, at `index`.
     pub(super) fn check_replay(&self, index: u64, given: u64) -> anyhow::Result<()> {
         if given != index && self.inherited.is_none() {
-            return Err(self.mismatch(index, "the log has no command there"));
+            return Err(mismatch(self.group, index, NO_COMMAND));
         }
         Ok(())
     }
+}
 
-    fn mismatch(&self, index: u64, why: &str) -> anyhow::Error {
-        FatalKind::Mismatch.error(format!(
-            "the state machine of group {} has applied index {index}, but {why}. Put back the data \
-             directory and the state that last ran together, or delete the state and {}",
-            self.group.0,
-            refill_advice(self.group)
-        ))
-    }
+pub(super) fn mismatch(group: GroupId, index: u64, why: &str) -> anyhow::Error {
+    FatalKind::Mismatch.error(format!(
+        "the state machine of group {} has applied index {index}, but {why}. Put back the data \
+         directory and the state that last ran together, or delete the state and {}",
+        group.0,
+        refill_advice(group)
+    ))
 }

@@ -142,7 +142,9 @@ impl<M: StateMachine> SharedState<M> {
         let machine = self.machine()?;
         let mut machine = machine.write();
         self.is_incomplete.store(true, Relaxed);
-        let (records, position) = loading::load(&mut *machine, self.group.replica.group, file)?;
+        let id = self.group.replica.group;
+        let continues = self.group.store.continues_after().is_some();
+        let (records, position) = loading::load(&mut *machine, id, file, continues)?;
         self.group.sessions.store(position.sessions.len(), Relaxed);
         self.group.shortest_session.store(position.sessions.shortest(), Relaxed);
         self.group.versions.publish(position.sessions.version);

@@ -22,7 +22,7 @@ use crate::{
     command::Command,
     machine::{TooDeep, Unreadable},
     process::Group,
-    snapshot::{Head, SnapshotFile, Unsaved},
+    snapshot::{Head, Pace, SnapshotFile, Unsaved},
 };
 
 /// The most bytes of entries behind the state.
@@ -84,7 +84,8 @@ impl StoredCopy {
             // Before the file, whose arrival ends the record.
             let is_unsaved = matches!(group.store.unsaved(), Some(Unsaved::Began(_)));
             let file = group.store.newest_file().filter(|_| group.store.check().is_ok());
-            let follows_unsaved = is_unsaved && file.is_none();
+            let follows_unsaved =
+                is_unsaved && file.as_ref().is_none_or(|it| it.follows_given_state());
             let head = file.as_ref().map_or_else(
                 || Head { applied: base, given: base.index.0, ..Head::default() },
                 |file| {
@@ -147,14 +148,11 @@ impl StoredCopy {
         })
     }
 
-    /// Writes it as a backup. `state` and its index take the place of the snapshot's state.
-    pub(crate) fn write(
+    /// The tail, the library's state behind it, and the state machine's state of a file.
+    fn parts(
         &self,
-        group: &Group,
         state: Option<(FrozenState, u64)>,
-        path: &Path,
-        call: u64,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<(Tail<'_>, Vec<u8>, Option<FrozenState>)> {
         let applied = self.head.applied;
         let (earlier, library) = library_state::split_tail(&self.head.library)?;
         let mut tail =
@@ -188,7 +186,33 @@ impl StoredCopy {
                 })
             })
         };
-        let mut library = library_state::encode(&records, &sessions);
+        Ok((tail, library_state::encode(&records, &sessions), state))
+    }
+
+    /// Makes it the forced snapshot of `group`, at the position in `head`.
+    pub(crate) fn save_forced(&self, group: &Group, head: Head) -> anyhow::Result<()> {
+        let nothing = Command::NOTHING.encode();
+        let (mut tail, library, state) = self.parts(None)?;
+        let end = tail.commands.last().map_or(0, |it| it.0);
+        let last = self.head.applied.index.0 + self.entries.len() as u64;
+        // The tail tells where the old log ended. An earlier forcing has added nothing to that log.
+        if end < last && group.store.forced_after() != Some(end) {
+            tail.commands.push((last, &nothing));
+        }
+        let library = library_state::with_tail(&tail, &library).into();
+        group.store.save(Head { given: self.head.given, library, ..head }, state, Pace::Full)
+    }
+
+    /// Writes it as a backup. `state` and its index take the place of the snapshot's state.
+    pub(crate) fn write(
+        &self,
+        group: &Group,
+        state: Option<(FrozenState, u64)>,
+        path: &Path,
+        call: u64,
+    ) -> anyhow::Result<()> {
+        let applied = self.head.applied;
+        let (tail, mut library, state) = self.parts(state)?;
         // Without a state, the tail says whether the commands are all that there ever were.
         if !tail.commands.is_empty() || state.is_none() || tail.state_index < applied.index.0 {
             library = library_state::with_tail(&tail, &library);
@@ -330,7 +354,7 @@ mod tests {
                 let file = SnapshotFile::open(file, &path).unwrap();
                 let mut replayed = Transcript::default();
                 let (records, position) =
-                    loading::load(&mut replayed, group.replica.group, &file).unwrap();
+                    loading::load(&mut replayed, group.replica.group, &file, false).unwrap();
 
                 let place = format!("seed {seed}, round {round}");
                 let (live_records, live_sessions) = library_state::decode(&head.library).unwrap();

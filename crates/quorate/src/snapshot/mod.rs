@@ -7,7 +7,9 @@ mod by_name;
 mod draft;
 mod failure;
 mod file;
+mod forced;
 mod incoming;
+mod initial;
 mod link;
 mod read_back;
 pub(crate) mod set_aside;
@@ -136,6 +138,7 @@ fn release(vfs: &Arc<dyn Vfs>, group: GroupId, file: &mut SnapshotFile) -> Optio
 pub(crate) struct SnapshotStore {
     vfs: Arc<dyn Vfs>,
     reserve: Arc<Reserve>,
+    node: NodeId,
     group: GroupId,
     path: PathBuf,
     /// A simulated disk needs no pauses.
@@ -199,6 +202,7 @@ impl SnapshotStore {
             unsaved: Mutex::new(Unsaved::read(&*host.vfs, &path)?),
             vfs: Arc::clone(&host.vfs),
             reserve: Arc::clone(reserve),
+            node: host.identity.me,
             group,
             path,
             is_paced: matches!(host.clock, Clock::System { .. }),
@@ -351,9 +355,12 @@ impl SnapshotStore {
         pinned.with_context(|| format!("open {}", self.path.display()))?;
         name.rename(&mut file, &self.path)?;
         *replacing = release(&self.vfs, self.group, &mut file);
+        let is_whole = !file.follows_given_state();
         let old = self.newest.swap(Some(Arc::new(file)));
         drop(replacing);
-        self.forget_unsaved();
+        if is_whole {
+            self.forget_unsaved();
+        }
         if let Some(old) = old.and_then(Arc::into_inner)
             && pace == Pace::Background
             && self.is_paced

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_host::Host;
 use quorate_vfs::{Open, Vfs, write_durably};
 
 use super::{SnapshotStore, remove_durably};
@@ -65,9 +66,9 @@ impl Unsaved {
 }
 
 impl SnapshotStore {
-    /// The record, which counts only while there is no snapshot.
+    /// The record, which counts only while no snapshot has taken the place of the initial state.
     pub(crate) fn unsaved(&self) -> Option<Unsaved> {
-        self.unsaved.lock().filter(|_| self.newest_file().is_none())
+        self.unsaved.lock().filter(|_| self.newest_file().is_none_or(|it| it.follows_given_state()))
     }
 
     pub(crate) fn unsaved_path(&self) -> PathBuf {
@@ -88,9 +89,10 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Removes the snapshot of an initial state, if there is one.
-    pub(crate) fn forget_initial(&self) -> anyhow::Result<()> {
-        if self.newest_file().is_some_and(|it| it.is_initial()) {
+    /// Moves the snapshot of an initial state, if there is one, to the [kept](Self::keep_initial) ones.
+    pub(crate) fn forget_initial(&self, host: &Host) -> anyhow::Result<()> {
+        if let Some(file) = self.newest_file().filter(|it| it.is_initial()) {
+            self.keep_initial(host, &file)?;
             self.note_unsaved(Unsaved::Awaited)?;
             let mut replacing = self.replacing.lock();
             let removed = remove_durably(&*self.vfs, &self.path);

@@ -43,6 +43,10 @@ impl GroupBackup {
         self.file.last()
     }
 
+    pub(crate) fn last_command(&self) -> u64 {
+        self.file.last_command()
+    }
+
     /// Checks that it is not the file of another group of this cluster, which a typo would name,
     /// nor an undo that a member has kept from an earlier recovery.
     pub(crate) fn check_group(&self, id: u64, records: &Records) -> anyhow::Result<()> {

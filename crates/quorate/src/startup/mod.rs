@@ -2,6 +2,7 @@
 
 mod backup_info;
 mod bootstrap;
+mod force;
 mod group_backup;
 mod join;
 mod local_file;
@@ -25,6 +26,7 @@ use quorate_vfs::Vfs;
 pub use self::{backup_info::BackupInfo, restore::RestoreOptions};
 pub(crate) use self::{
     bootstrap::{check_bootstrapped_once, mark_bootstrapped_twice},
+    force::begin_late,
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
     local_file::{Incarnation, LocalFile},
@@ -183,6 +185,7 @@ pub(crate) fn open(
             config.data_dir.display()
         ))
     );
+    force::check(config, &mut opening)?;
     let host = Arc::clone(opening.host());
     reserve.bind(&host);
     OldCopyGuard::of(&host).open(GuardSettings {
@@ -223,6 +226,13 @@ pub(crate) fn open(
         if id == SYSTEM_GROUP || !config.groups.bears_damage {
             group.store.check()?;
         }
+        if opening.forces() {
+            if id == SYSTEM_GROUP {
+                opening.begin_forcing()?;
+            }
+            opening.log(id).map_or(Ok(()), |log| force::skip_indexes(&group, log))?;
+            installed = group.store.installed().or(installed);
+        }
         let mut applied = group.store.applied();
         let base = opening.log_base(id);
         // The replica fails, and the other groups run.
@@ -246,7 +256,8 @@ pub(crate) fn open(
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
         group.log_end.store(view.last.index.0, SeqCst);
-        group.forced_after.store(view.membership_index.map_or(u64::MAX, |it| it.0 - 1), SeqCst);
+        let before_change = view.membership_index.map_or(u64::MAX, |it| it.0 - 1);
+        group.forced_after.store(group.store.forced_after().unwrap_or(before_change), SeqCst);
         let kept = raft.log_bytes(group.replica.group, group.store.applied().index);
         group.log.kept.store(kept, SeqCst);
         group.began_alone.store(view.membership.voters == [host.identity.me].into(), SeqCst);

@@ -29,13 +29,13 @@ use crate::{
 
 /// The times that can be a base index: from the year 2005 to 2255. An earlier one is of a clock
 /// that was never set, and a later one is not exact as an `f64`.
-const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
+pub(super) const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
 /// A restore's time that is older than this is taken for that of an earlier restore.
 const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
 /// A restore's time may be this far ahead of an initial member's clock.
 const RESTORE_SKEW_MAX: Duration = Duration::from_mins(1);
 /// Without a usable clock, a recovered log goes on from a multiple of this.
-const UNTIMED_STEP: u64 = 1 << 40;
+pub(super) const UNTIMED_STEP: u64 = 1 << 40;
 /// The name of a group's file in the directory of a backup, before its id.
 pub(super) const FILE_PREFIX: &str = "group-";
 

@@ -86,6 +86,65 @@ async fn new_member_with_the_same_initial_state_replays_the_log() {
     assert_eq!(metric(&second, "quorate_snapshots_installed_total"), 0);
 }
 
+/// The numbers in each file of a member's `folder`, as a restore gives them.
+fn kept(cluster: &Cluster, id: u64, folder: &str) -> Vec<Vec<u64>> {
+    let restore = |file: std::io::Result<std::fs::DirEntry>| {
+        let dir = tempfile::tempdir().unwrap();
+        let start = Start::Restore(file.unwrap().path(), quorate::RestoreOptions::default());
+        let database = Database::default();
+        let config =
+            Config::founder(dir.path(), 1, [(1, "127.0.0.1:0")]).wal_segment_bytes(1 << 20);
+        block_on(config.open(start, database.clone())).unwrap();
+        database.0.lock().unwrap().0.clone()
+    };
+    std::fs::read_dir(cluster.dir(id).join(folder)).unwrap().map(restore).collect()
+}
+
+fn database(count: u64) -> Database {
+    Database(Arc::new(Mutex::new((imported(count).0, LogPosition::default()))))
+}
+
+#[tokio::test]
+async fn member_that_joins_with_the_only_database_keeps_a_copy() {
+    let cluster = Cluster::new(28972, 1);
+    let first = config(&cluster, 1).open(Start::Found, database(0)).await.unwrap();
+    first.propose(&9).await.unwrap();
+    first.add_learner(2, cluster.address(2)).await.unwrap();
+    let second = config(&cluster, 2).open(Start::Resume, database(3)).await.unwrap();
+    assert_eq!(second.read(|it| it.0.lock().unwrap().0.clone()).await, Ok(vec![9]));
+    assert_eq!(kept(&cluster, 2, "initial-states"), [[0, 1, 2]]);
+}
+
+#[tokio::test]
+async fn founders_resume_with_their_data_before_the_first_election() {
+    let cluster = Cluster::new(28973, 2);
+    for (id, count) in [(1, 2), (1, 3), (2, 3)] {
+        config(&cluster, id).open(Start::Found, database(count)).await.unwrap();
+    }
+    assert_eq!(kept(&cluster, 1, "initial-states"), [[0, 1]]);
+    let resume = |id| config(&cluster, id).open(Start::Resume, database(0));
+    let members = [resume(1).await.unwrap(), resume(2).await.unwrap()];
+    assert_eq!(members[0].read(|it| it.0.lock().unwrap().0.len()).await, Ok(3));
+}
+
+#[tokio::test]
+async fn restore_copies_the_database_that_it_overwrites() {
+    let cluster = Cluster::new(28974, 1);
+    let backup = cluster.root.path().join("backup");
+    let used = database(0);
+    let member = config(&cluster, 1).open(Start::Found, used.clone()).await.unwrap();
+    member.backup(&backup).await.unwrap();
+    member.propose(&0).await.unwrap();
+    drop(member);
+    for (old, folder) in [(used, "set-aside"), (database(1), "initial-states")] {
+        std::fs::remove_dir_all(cluster.dir(1)).unwrap();
+        let start = Start::Restore(backup.clone(), quorate::RestoreOptions::default());
+        let member = config(&cluster, 1).open(start, old).await.unwrap();
+        assert_eq!(member.read(|it| it.0.lock().unwrap().0.len()).await, Ok(0));
+        assert_eq!(kept(&cluster, 1, folder), [[0]]);
+    }
+}
+
 #[tokio::test]
 async fn imported_database_reaches_a_new_member_after_a_restart() {
     let cluster = Cluster::new(28953, 1);

@@ -93,8 +93,53 @@ async fn a_forced_cluster_keeps_all_groups_and_takes_new_members() {
     has(&groups[0], 2).await;
     // Leaving the setting in place does not remove the new member.
     drop((first, third, groups));
-    let members = [cluster.start(1), forced(cluster.config(3))];
+    let why = cluster.config(3).open(Start::Force, Numbers::default()).await.unwrap_err();
+    assert!(why.to_string().contains("members were added since"), "{why}");
+    let members = [cluster.start(1), cluster.start(3)];
     has(&members[0], 4).await;
+    // The next disaster.
+    drop(members);
+    voters(&forced(cluster.config(3)), &[3]).await;
+}
+
+#[tokio::test]
+async fn forced_clusters_give_out_no_index_twice() {
+    let cluster = Cluster::new(28970, 3);
+    let members = cluster.start_all();
+    let groups = [open(&members[0], 5).await, open(&members[2], 5).await];
+    add(&members[2], 0..3).await;
+    add(&groups[1], 0..2).await;
+    has(&members[0], 3).await;
+    has(&groups[0], 2).await;
+    let mut highest = [members[2].applied(), groups[1].applied(), 0];
+    drop((members, groups));
+    // A second survivor, and then the first again, whose last start was forced too.
+    for id in [3, 1, 3] {
+        let member = forced(cluster.config(id));
+        // The old cluster may have had a group 6, of which this member has never heard.
+        let all = [member.clone(), open(&member, 5).await, open(&member, 6).await];
+        for ((group, count), highest) in all.iter().zip([3, 2, 0]).zip(&mut highest) {
+            has(group, count).await;
+            assert!(group.applied() > *highest + 100, "{} after {highest}", group.applied());
+            *highest = group.applied();
+        }
+    }
+}
+
+#[tokio::test]
+async fn forced_start_neither_joins_nor_has_its_member_replaced() {
+    let cluster = Cluster::new(28971, 3);
+    let mut members = cluster.start_all();
+    let refusal = async |id| {
+        cluster.config(id).open(Start::Force, Numbers::default()).await.unwrap_err().to_string()
+    };
+    members[0].add_learner(4, cluster.address(4)).await.unwrap();
+    assert!(refusal(4).await.contains("holds no member"));
+    add(&members[2], 0..10).await;
+    cut(&members).await;
+    drop(members.pop());
+    damage_snapshot(&cluster.dir(3));
+    assert!(refusal(3).await.contains("damaged"));
 }
 
 #[tokio::test]

@@ -207,6 +207,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (HostBuilder, TestEnv) {
         snapshot_bytes_per_second: crate::SNAPSHOT_BYTES_PER_SECOND,
         command_versions: (1, 2),
         forces_new_cluster: forces,
+        forces_again: false,
         #[cfg(feature = "mutants")]
         breaks: crate::Breaks::default(),
     };

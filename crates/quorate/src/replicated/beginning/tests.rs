@@ -121,7 +121,10 @@ fn text(cluster: &mut TestCluster, id: u64, group: u64) -> Option<Vec<u8>> {
 /// Whether a file of group 7 in `set-aside` gives a new group a text that `is_whole`.
 fn has_copy(cluster: &mut TestCluster, is_whole: impl Fn(&[u8]) -> bool) -> bool {
     let member = cluster.member(1);
-    let files = set_aside::files(&member.process().host, GroupId(7)).unwrap();
+    let host = &member.process().host;
+    let mut files = set_aside::files(host, GroupId(7)).unwrap_or_default();
+    let initial = std::path::Path::new("data/initial-states");
+    files.extend(host.vfs.list(initial).into_iter().flatten().map(|name| initial.join(name)));
     files.into_iter().zip(20..).any(|(file, group)| {
         cluster.run(member.recover(group, Recovery::Create, file)).is_ok()
             && is_whole(&text(cluster, 1, group).unwrap())
@@ -290,6 +293,68 @@ fn database_that_has_applied_nothing_is_set_aside_before_it_is_overwritten() {
         }
         assert_eq!(text(&mut cluster, 1, 7).map(|it| it.len()), Some(0));
         assert!(has_copy(&mut cluster, |text| text == imported()));
+    }
+}
+
+#[test]
+fn database_that_appears_after_a_replica_has_ended_is_kept() {
+    let (mut cluster, world) = start(true, 2);
+    let member = cluster.member(1);
+    let late = world.lock().databases.remove(&7).unwrap();
+    cluster.create(7);
+    cluster.run(member.set_group_members(7, &[2])).unwrap();
+    cluster.run(member.group_moved(7)).unwrap();
+    cluster.run(member.discard_group(7)).unwrap();
+    world.lock().databases.insert(7, late);
+    cluster.run(member.set_group_members(7, &[1, 2])).unwrap();
+    cluster.run(member.group_moved(7)).unwrap();
+    assert!(has_copy(&mut cluster, |text| text == imported()));
+}
+
+#[test]
+fn forced_group_whose_initial_state_is_unsaved_demands_it() {
+    let (mut cluster, world) = start(false, 1);
+    cluster.leave(1, Some(TIGHT_BYTES));
+    cluster.create(7);
+    let shard = replica(&mut cluster, 1, 7).unwrap();
+    cluster.run(shard.propose(&1)).unwrap();
+    world.lock().has_source = false;
+    cluster.start_with(1, Config::forcing);
+    let member = cluster.member(1);
+    let failure = || member.group_status(7)?.failure.map(|it| it.to_string());
+    cluster.until(|_| failure().is_some_and(|it| it.contains("began with other data")));
+    world.lock().has_source = true;
+    cluster.start(1);
+    assert_eq!(text(&mut cluster, 1, 7), Some([imported(), vec![1]].concat()));
+}
+
+#[test]
+fn power_cut_in_a_forced_start_loses_no_command() {
+    for is_on_disk in [false, true] {
+        for cut in quorate_test_support::sweep(0.., 9) {
+            let (mut cluster, world) = start(is_on_disk, 1);
+            world.lock().has_source = false;
+            world.lock().databases.clear();
+            cluster.create(7);
+            let shard = replica(&mut cluster, 1, 7).unwrap();
+            cluster.run(shard.propose(&1)).unwrap();
+            if is_on_disk {
+                cluster.run(shard.take_snapshot()).unwrap();
+            }
+            cluster.run(shard.propose(&2)).unwrap();
+            cluster.propose(1, b"+a").unwrap();
+            let old_id = cluster.member(1).process().host.identity.cluster_id;
+            let has_started = cluster.force_until_power_cut(1, cut);
+            cluster.start(1);
+            assert_eq!((cluster.read(1), text(&mut cluster, 1, 7)), (Ok(1), Some(vec![1, 2])));
+            let is_forced = cluster.member(1).process().host.identity.cluster_id != old_id;
+            let indexes =
+                [cluster.member(1).applied(), replica(&mut cluster, 1, 7).unwrap().applied()];
+            assert_eq!(indexes.map(|it| it > 1 << 50), [is_forced; 2], "cut at call {cut}");
+            if has_started {
+                break;
+            }
+        }
     }
 }
 

@@ -142,6 +142,11 @@ impl DataDir {
         self.note == Some(Marker::Replacing)
     }
 
+    /// Whether the last start was configured to force a new cluster, and was complete.
+    pub(crate) fn was_forced(&self) -> bool {
+        self.note == Some(Marker::Forced)
+    }
+
     /// Whether `identity` had version 1 when it was read. Such a directory may lack `members`.
     pub(crate) fn is_version_1(&self) -> bool {
         self.version_1.is_some()
@@ -257,13 +262,14 @@ impl DataDir {
 
     /// The id of the cluster that this start forces, if any. It forces one if an earlier attempt
     /// was interrupted, or if it is configured to, the directory was used, and the last start was
-    /// not configured to.
-    pub(crate) fn forced_now(&self, draw: impl FnOnce() -> u64) -> Option<u64> {
+    /// not configured to or it may force `again`.
+    pub(crate) fn forced_now(&self, again: bool, draw: impl FnOnce() -> u64) -> Option<u64> {
         let known = self.remembered.as_ref().map(|remembered| remembered.cluster_id);
         if self.note == Some(Marker::Forcing) {
             return known;
         }
-        let new = known.filter(|_| self.forces && self.note.is_none()).map(|_| draw());
+        let is_due = self.note.is_none() || (again && self.was_forced());
+        let new = known.filter(|_| self.forces && is_due).map(|_| draw());
         if self.forces && new.is_none() {
             tracing::warn!(
                 data_dir = %self.dir.display(),

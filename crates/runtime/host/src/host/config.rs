@@ -23,8 +23,10 @@ pub struct HostConfig {
     /// The oldest and the newest version of commands that this build can apply.
     pub command_versions: (u8, u8),
     /// Forces a new cluster of this member alone, after a quorum is lost for good. Has no effect if
-    /// the last start had it too.
+    /// the last start had it too, unless `forces_again`.
     pub forces_new_cluster: bool,
+    /// The program itself judges a start that [repeats](crate::HostBuilder::was_forced) the forcing.
+    pub forces_again: bool,
     /// The injected bugs, in builds that test the checkers.
     #[cfg(feature = "mutants")]
     pub breaks: crate::bugs::Breaks,

@@ -97,7 +97,7 @@ impl HostBuilder {
         if config.forces_new_cluster && identity.me.is_witness() {
             return Err(StartError::ForcedWitness.into());
         }
-        let forced = directory.forced_now(&mut random);
+        let forced = directory.forced_now(config.forces_again, &mut random);
         if let Some(cluster_id) = forced {
             tracing::warn!(
                 cluster = format!("{cluster_id:x}"),
@@ -192,6 +192,11 @@ impl HostBuilder {
     /// The entry after which the log of a group begins.
     pub fn log_base(&self, group: GroupId) -> EntryId {
         self.logs.get(&group).map_or_default(GroupLog::base)
+    }
+
+    /// The log of a group, if there is one.
+    pub fn log(&self, group: GroupId) -> Option<&GroupLog<EntryMeta>> {
+        self.logs.get(&group)
     }
 
     /// The membership of a group at the beginning of its log.
@@ -309,6 +314,22 @@ impl HostBuilder {
     /// Whether this start forces a new cluster.
     pub fn forces(&self) -> bool {
         self.forces
+    }
+
+    /// Whether the last start forced a new cluster too.
+    pub fn was_forced(&self) -> bool {
+        self.directory.was_forced()
+    }
+
+    /// Makes a forced start irrevocable. The caller may then replace any group's state by a
+    /// snapshot behind its log, which [`HostBuilder::start`] installs.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn begin_forcing(&mut self) -> Result<(), StartError> {
+        self.claim()?;
+        self.logs.entry(SYSTEM_GROUP).or_default();
+        Ok(self.directory.begin_forcing(self.host.identity.cluster_id)?)
     }
 
     /// Shows `check` the first group's entries behind `applied`, committed or not. It changes
