@@ -25,13 +25,9 @@ const CHANGES_MAX: usize = 1_000;
 /// The longest pause while a recovery replaces the replica.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A point in a history. The index alone would not do: a forced cluster uses indexes again.
-#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-struct Cursor {
-    index: u64,
-    /// The checksum of all changes up to here.
-    checksum: u32,
-}
+/// The index of a change. It names a whole history, since no rollback, restore or forced cluster
+/// gives an index out again.
+type Cursor = u64;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Change {
@@ -56,10 +52,7 @@ impl Machine for Store {
     /// It notifies no subscriber, because a restart applies the same commands again.
     fn apply(&mut self, batch: Batch<(String, u64)>) -> Result<Vec<()>, BoxError> {
         Ok(batch.map(|index, (key, value)| {
-            let follows = self.newest;
-            let bytes = [&index.to_le_bytes(), &value.to_le_bytes(), key.as_bytes()].concat();
-            let checksum = crc32c::crc32c_append(follows.checksum, &bytes);
-            self.newest = Cursor { index, checksum };
+            let follows = std::mem::replace(&mut self.newest, index);
             self.values.insert(key.clone(), value);
             if self.changes.len() == CHANGES_MAX {
                 self.changes.pop_front();

@@ -27,8 +27,9 @@ use crate::{
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
 /// The shortest and the longest pause of a further group's leader that could take no step.
 const PAUSE_NS: (u64, u64) = (20_000_000, 1_000_000_000);
-/// The time for which a probe shows that a member can store entries.
-const PROBE_NS: u64 = 3_000_000_000;
+/// The shortest and the longest time for which a probe shows that a member can store entries. It
+/// doubles with each repetition, so that a slow member only delays a change.
+const PROBE_NS: (u64, u64) = (3_000_000_000, 60_000_000_000);
 /// The most groups that one member moves at a time. Each move costs reads of the records, changes
 /// of members, an election and perhaps a snapshot.
 pub(super) const MOVES_MAX: usize = 32;
@@ -48,14 +49,27 @@ struct Probe {
     targets: Vec<Target>,
     index: Index,
     at: Mono,
+    valid_ns: u64,
 }
 
 impl Pause {
+    fn probe_for(&self, seen: &Inspection, targets: &[Target]) -> Option<&Probe> {
+        self.probe.as_ref().filter(|it| it.term == seen.term && it.targets == targets)
+    }
+
+    /// Takes the next entry of the log as the probe.
+    fn begin_probe(&mut self, seen: &Inspection, targets: Vec<Target>, at: Mono) {
+        let before_ns = self.probe_for(seen, &targets).map_or(0, |it| it.valid_ns);
+        let valid_ns = (2 * before_ns).clamp(PROBE_NS.0, PROBE_NS.1);
+        let index = seen.last.index.next();
+        self.probe = Some(Probe { term: seen.term, targets, index, at, valid_ns });
+    }
+
     /// The index that a member must have stored, and whether that is proof enough. An old probe
     /// still tells whether a new one is worth its entry.
     fn proof(&self, seen: &Inspection, targets: &[Target], now: Mono) -> (Index, bool) {
-        match self.probe.as_ref().filter(|it| it.term == seen.term && it.targets == targets) {
-            Some(probe) if now.since(probe.at) < PROBE_NS => (probe.index, true),
+        match self.probe_for(seen, targets) {
+            Some(probe) if now.since(probe.at) < probe.valid_ns => (probe.index, true),
             // The log may have refused it.
             Some(probe) => (probe.index.min(seen.last.index), false),
             None => (Index(0), false),
@@ -314,8 +328,7 @@ fn plan(
             match next_step(group.replica.id(), &from, &targets, &ready, &may_lead) {
                 Some(Step::Change(to)) if to.voters == from.voters => Some(Step::Change(to)),
                 Some(_) if !is_proven => {
-                    let index = seen.last.index.next();
-                    group.pause.lock().probe = Some(Probe { term, targets, index, at: now });
+                    group.pause.lock().begin_probe(&seen, targets, now);
                     Some(Step::Probe)
                 }
                 Some(step) => Some(step),

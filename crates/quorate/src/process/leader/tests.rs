@@ -104,3 +104,18 @@ fn idle_groups_do_not_come_to_depend_on_a_hung_disk() {
     cluster.hang(2, false);
     cluster.until(|it| voters(it, 0) == [1, 2] && voters(it, 7) == [1, 2]);
 }
+
+#[test]
+fn slow_disk_only_delays_a_change() {
+    let mut cluster = TestCluster::new(3);
+    let first = cluster.member(1);
+    cluster.hang(2, true);
+    assert_eq!(cluster.run(first.demote(3)), Err(Error::Timeout));
+    for _ in 0..10 {
+        cluster.hang(2, false);
+        cluster.pass(Duration::from_millis(20));
+        cluster.hang(2, true);
+        cluster.pass(Duration::from_secs(4));
+    }
+    assert_eq!(voters(&cluster, 0), [1, 2]);
+}
