@@ -8,10 +8,10 @@ use crate::cargo;
 
 /// The compiler's flags for the lean build.
 const LEAN: &str = "--cfg quorate_lean -D warnings";
-/// No build of the library has these crates.
-const NEVER: [&str; 2] = ["httparse", "serde_json"];
+/// The library has these crates only if a feature asks for them.
+const NEVER: [&str; 3] = ["httparse", "redb", "serde_json"];
 /// Only the lean build lacks these. The manifests of earlier releases must keep them.
-const NOT_LEAN: [&str; 4] = ["base64", "redb", "serde", "zstd"];
+const NOT_LEAN: [&str; 3] = ["base64", "serde", "zstd"];
 
 /// Checks both builds of the library. Only the lean one is compiled, which takes no C compiler.
 pub(crate) fn check() -> Result<()> {

@@ -39,8 +39,8 @@ pub struct Config {
     pub(crate) election_timeout: Duration,
     pub(crate) session_timeout: Duration,
     pub(crate) replaces_damaged: bool,
-    /// False in a lean build, and in tests of its directories.
-    pub(crate) uses_redb: bool,
+    /// Whether the build has the feature `redb`. Tests switch it off.
+    pub(crate) has_redb: bool,
     pub(crate) forces_new_cluster: bool,
     /// A configuration only hands the transport on, so a panic cannot leave it half changed.
     pub(crate) transport: Option<Arc<AssertUnwindSafe<Arc<dyn PeerTransport>>>>,
@@ -87,7 +87,7 @@ impl Config {
             listen_on: None,
             session_timeout: Duration::from_mins(10),
             replaces_damaged: true,
-            uses_redb: quorate_storage::HAS_REDB,
+            has_redb: cfg!(feature = "redb"),
             forces_new_cluster: false,
             transport: None,
             #[cfg(feature = "tls")]

@@ -200,6 +200,7 @@ impl Error {
     }
 }
 
+#[doc(hidden)]
 impl From<quorate_host::Error> for Error {
     fn from(error: quorate_host::Error) -> Self {
         match error {

@@ -1,7 +1,9 @@
 //! The check of the libraries' public API.
 //!
-//! `docs/api` has a listing of each library, so that a change shows in a diff.
+//! `docs/api` has a listing of each library, so that a change shows in a diff. Every type in a
+//! listed signature must have a page in the manual.
 
+mod pageless;
 pub(crate) mod rustdoc;
 
 use std::{env, fmt::Write as _, fs, path::PathBuf, process::Command};
@@ -35,6 +37,11 @@ pub(crate) fn check() -> Result<()> {
     }
     if !problems.is_empty() {
         writeln!(problems, "the public API differs from docs/api; `cargo xtask fix` writes it")?;
+    }
+    for library in LIBRARIES {
+        for name in pageless::named(&descriptions.json(library)?) {
+            writeln!(problems, "{library}: a public signature names {name}, which has no page")?;
+        }
     }
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.trim_end()) }
 }

@@ -5,7 +5,7 @@
 //! and only the real one behind it gets the variable.
 
 use std::{
-    env,
+    env, fs,
     path::PathBuf,
     process::{Command, ExitCode},
 };
@@ -53,6 +53,12 @@ impl Descriptions {
             .build()
             .with_context(|| format!("read the description of {library}"))?;
         Ok(api.items().map(ToString::to_string).collect())
+    }
+
+    pub(super) fn json(&self, library: &str) -> Result<Value> {
+        let path = self.path(library);
+        let bytes = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
+        Ok(serde_json::from_slice(&bytes)?)
     }
 
     fn path(&self, library: &str) -> PathBuf {

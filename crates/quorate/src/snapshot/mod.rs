@@ -1,7 +1,6 @@
 //! A group's newest snapshot: one file, which a rename replaces.
 //!
-//! The first group has an engine too. It stays empty, except in a directory of an earlier
-//! release, whose snapshot moves into the file at the first start.
+//! Release 0.1.3 kept the first group's snapshot in redb. It moves into the file at the first start.
 
 mod by_name;
 mod draft;

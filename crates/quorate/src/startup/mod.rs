@@ -145,15 +145,8 @@ pub(crate) fn open(
     let stored = RecoveredIdentity::find(&env.vfs, &config.data_dir).map(|it| it.identity);
     let found = if is_used { LocalFile::read(&*env.vfs, &config.data_dir)? } else { None };
     check_owner(config, stored.as_ref(), found.as_ref()).map_err(|it| FatalKind::Config.or(it))?;
-    // Releases without the file `library` kept their snapshot in the engine.
-    ensure!(
-        config.uses_redb || !is_used || found.is_some(),
-        FatalKind::Config.error(format!(
-            "{} is from release 0.1.3 or earlier, and needs redb: start it once with a build \
-             without `--cfg quorate_lean`",
-            config.data_dir.display()
-        ))
-    );
+    // Releases without the file `library` kept their snapshot in redb.
+    ensure!(config.has_redb || !is_used || found.is_some(), needs_redb(config));
     let mut local = found.clone().unwrap_or_else(|| LocalFile {
         id: config.me,
         name_hash: config.name_hash(),
@@ -207,13 +200,14 @@ pub(crate) fn open(
     let is_new = !ids.contains(&SYSTEM_GROUP);
     let ids: Vec<_> = is_new.then_some(SYSTEM_GROUP).into_iter().chain(ids).collect();
     snapshot::tidy(&host, &ids)?;
+    let may_be_in_redb = local.oldest_version == FIRST_COMMAND_VERSION;
     let mut groups = BTreeMap::new();
     let news = Arc::default();
     let fence = &router.fence;
     let shared = Surroundings { host: &host, news: &news, reader: &reader, fence, reserve };
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
-        let state = opening.open_bare_state(id, config.uses_redb)?;
+        let state = opening.open_bare_state(id, may_be_in_redb && config.has_redb)?;
         let number = opening.draw();
         let (group, mut installed) = Group::new(
             shared,
@@ -235,6 +229,10 @@ pub(crate) fn open(
         }
         let mut applied = group.store.applied();
         let base = opening.log_base(id);
+        // The start that was to move the snapshot has ended early. That is no damage to repair.
+        if id == SYSTEM_GROUP && may_be_in_redb && applied.index.0 == 0 && base.index.0 > 0 {
+            ensure!(config.has_redb, needs_redb(config));
+        }
         // The replica fails, and the other groups run.
         if id != SYSTEM_GROUP && config.groups.factory.is_some() && applied.index < base.index {
             group.store.note_gap();
@@ -264,6 +262,14 @@ pub(crate) fn open(
         group.began_as_member.store(view.membership.contains(group.replica.id()), SeqCst);
     }
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })
+}
+
+fn needs_redb(config: &Config) -> anyhow::Error {
+    FatalKind::Config.error(format!(
+        "{} is from release 0.1.3 or earlier, which kept its snapshot in redb: start it once with a \
+         build that has the feature `redb` of the crate `quorate`",
+        config.data_dir.display()
+    ))
 }
 
 /// Checks that the directory belongs to this member of this cluster.

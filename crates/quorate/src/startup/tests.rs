@@ -1,4 +1,4 @@
-//! Directories with and without redb, each opened by both kinds of build.
+//! Directories with and without redb, each opened with and without the feature `redb`.
 //!
 //! `testdata/lean` is the lone member 1 of a [`Transcript`], written without redb. `a` is in its
 //! snapshot, and `b` in its log only. `tests/members/releases.rs` describes the other fixtures.
@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::{FIRST_COMMAND_VERSION, LocalFile};
 use crate::{
     BoxError, Config, FatalKind, FrozenState, Member, RestoreOptions, StateMachine, threads,
 };
@@ -70,18 +71,18 @@ fn fixture(name: &str) -> tempfile::TempDir {
     home
 }
 
-fn config(dir: &Path, uses_redb: bool) -> Config {
+fn config(dir: &Path, has_redb: bool) -> Config {
     let mut config = Config::founder(dir, 1, [(1, "127.0.0.1:0")]);
-    config.uses_redb = uses_redb;
+    config.has_redb = has_redb;
     config.request_timeout(quorate_test_support::PATIENCE).wal_segment_bytes(64 << 10)
 }
 
-fn start(dir: &Path, uses_redb: bool) -> anyhow::Result<Member<Transcript>> {
-    threads::start(&config(dir, uses_redb).allowing_bootstrap(), Transcript::default())
+fn start(dir: &Path, has_redb: bool) -> anyhow::Result<Member<Transcript>> {
+    threads::start(&config(dir, has_redb).allowing_bootstrap(), Transcript::default())
 }
 
-async fn state(dir: &Path, uses_redb: bool) -> Vec<u8> {
-    start(dir, uses_redb).unwrap().read(|it| it.0.clone()).await.unwrap()
+async fn state(dir: &Path, has_redb: bool) -> Vec<u8> {
+    start(dir, has_redb).unwrap().read(|it| it.0.clone()).await.unwrap()
 }
 
 fn state_version(dir: &Path) -> u8 {
@@ -89,43 +90,52 @@ fn state_version(dir: &Path) -> u8 {
 }
 
 #[tokio::test]
-async fn lean_directory_opens_in_both_builds_and_gets_an_engine_for_the_way_back() {
-    let home = fixture("lean");
-    for (uses_redb, version) in [(false, 4), (true, 2), (false, 2)] {
-        assert_eq!(state(home.path(), uses_redb).await, b"ab");
-        assert_eq!(state_version(home.path()), version);
+async fn no_build_gives_a_directory_an_engine() {
+    for has_redb in [false, true] {
+        let lean = fixture("lean");
+        let home = fixture("710ba911");
+        let [new, restored, backup] = ["new", "restored", "backup"].map(|it| home.path().join(it));
+        super::restore(&config(&restored, has_redb), &backup, RestoreOptions::default()).unwrap();
+        assert_eq!(state(lean.path(), has_redb).await, b"ab");
+        assert_eq!(state(&new, has_redb).await, b"");
+        assert!(state(&restored, has_redb).await.len() > 10);
+        assert_eq!([lean.path(), &new, &restored].map(state_version), [4; 3]);
     }
 }
 
 #[tokio::test]
-async fn lean_build_bootstraps_and_restores_without_an_engine() {
-    let home = fixture("710ba911");
-    let [bootstrapped, restored, backup] =
-        ["new", "restored", "backup"].map(|it| home.path().join(it));
-    super::restore(&config(&restored, false), &backup, RestoreOptions::default()).unwrap();
-    for (dir, is_empty) in [(&bootstrapped, true), (&restored, false), (&bootstrapped, true)] {
-        assert_eq!(state(dir, false).await.is_empty(), is_empty);
-        assert_eq!(state_version(dir), 4);
-    }
-}
-
-#[tokio::test]
-async fn lean_build_opens_the_directories_of_releases_with_snapshot_files() {
-    for name in ["8b1d4e8c/1", "710ba911/1"] {
-        let found = state(fixture(name).path(), false).await;
+async fn directories_of_later_releases_open_without_the_feature() {
+    for name in ["8b1d4e8c/1", "710ba911/1", "0.3.0/1", "0.4.0/1", "0.5.0/1", "0.6.0/1"] {
+        let home = fixture(name);
+        let engine = || fs::read(home.path().join("state/state")).unwrap();
+        let before = engine();
+        let found = state(home.path(), false).await;
+        assert!(engine() == before, "{name}");
         assert!(found.len() > 10 && found == state(fixture(name).path(), true).await, "{name}");
     }
 }
 
 #[tokio::test]
-async fn lean_build_leaves_a_snapshot_in_redb_alone_until_a_full_build_has_moved_it() {
+async fn snapshot_in_redb_is_left_alone_until_a_build_with_the_feature_has_moved_it() {
     let home = fixture("91dd2a3");
     let before = files(home.path());
     let refusal = start(home.path(), false).unwrap_err();
-    assert!(refusal.to_string().contains("without `--cfg quorate_lean`"), "{refusal}");
+    assert!(refusal.to_string().contains("the feature `redb`"), "{refusal}");
     assert!(FatalKind::of(&refusal) == FatalKind::Config && files(home.path()) == before);
     let moved = state(home.path(), true).await;
     assert!(moved.ends_with(b"22") && moved == state(home.path(), false).await);
+}
+
+#[tokio::test]
+async fn interrupted_move_out_of_redb_is_not_taken_for_damage() {
+    let home = fixture("91dd2a3");
+    let name_hash = config(home.path(), true).name_hash();
+    let oldest_version = FIRST_COMMAND_VERSION;
+    let local = LocalFile { id: 1, name_hash, oldest_version, ..LocalFile::default() };
+    local.write(&quorate_vfs::RealVfs, home.path()).unwrap();
+    let refusal = start(home.path(), false).unwrap_err();
+    assert!(refusal.to_string().contains("the feature `redb`"), "{refusal}");
+    assert_eq!(state(home.path(), true).await, state(fixture("91dd2a3").path(), true).await);
 }
 
 #[test]

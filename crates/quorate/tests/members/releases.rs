@@ -9,6 +9,10 @@
 //! `testdata/710ba911` and the later ones are the same, and also have group 7 with the numbers 0 to
 //! 2 in its snapshot file and 3 in the log. Their folder `backup` is a backup of both groups.
 //! A release writes its own with `QUORATE_FIXTURE=DIRECTORY` and the last test of this file.
+//!
+//! `testdata/ported` has lone members that 0.6.0 wrote through the wrappers `Typed`, `Streamed` and
+//! `OnDisk`, which preceded [`Machine`]. 0 and its session are in the snapshot, and 1 in the log.
+//! The file `index` has the index that the state on disk stored with 0. That stored no owner.
 
 use std::fs;
 
@@ -92,6 +96,61 @@ async fn snapshot_file_and_session_of_a_release_are_served() {
         cluster::has(&member, 12).await;
         member.stop().unwrap();
     }
+}
+
+/// The numbers of a state on disk, and its index.
+struct OnDisk(Vec<u64>, u64);
+
+impl Machine for OnDisk {
+    type Command = u64;
+    type Answer = usize;
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
+
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<usize>, BoxError> {
+        self.1 = batch.position().index;
+        Ok(batch.map(|_index, number| {
+            self.0.push(number);
+            self.0.len()
+        }))
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        Err("a lone member needs no snapshot of a state on disk".into())
+    }
+
+    fn restore(&mut self, _: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
+        Err("the state on disk must go on from its index".into())
+    }
+
+    fn position(&self) -> Option<LogPosition> {
+        Some(LogPosition { index: self.1, owner: 0 })
+    }
+
+    fn sync(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+async fn assert_goes_on(dir: &Path, ported: impl Machine<Command = u64, Answer = usize>) {
+    let request = fs::read_to_string(dir.join("request")).unwrap().parse().unwrap();
+    let config = Config::founder(dir.join("1"), 1, [(1, "127.0.0.1:0")]).request_timeout(PATIENCE);
+    let member = config.open(Start::Resume, ported).await.unwrap();
+    assert_eq!(member.propose(&0).session(request).await, Ok(1));
+    assert_eq!(member.propose(&2).await, Ok(3));
+    member.stop().unwrap();
+}
+
+#[tokio::test]
+async fn ported_machine_opens_the_directory_of_its_earlier_trait() {
+    let home = tempfile::tempdir().unwrap();
+    unpack(&fixture("ported"), home.path());
+    for name in ["typed", "streamed"] {
+        assert_goes_on(&home.path().join(name), cluster::Numbers::default()).await;
+    }
+    let dir = home.path().join("on-disk");
+    let index = fs::read_to_string(dir.join("index")).unwrap().parse().unwrap();
+    assert_goes_on(&dir, OnDisk(vec![0], index)).await;
 }
 
 async fn assert_groups_are_served(fixture: &Path, address: &str) {
