@@ -13,9 +13,6 @@ pub use quorate_vfs as vfs;
 pub use quorate_vfs::forward_vfs;
 pub use wal::{Wal, WalConfig, WalStats, salvage_entries};
 
-/// Whether this build has the feature `redb`, without which no [`RedbEngine`] opens.
-pub const HAS_REDB: bool = cfg!(feature = "redb");
-
 #[cfg(test)]
 mod tests {
     #[test]

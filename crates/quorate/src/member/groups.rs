@@ -148,7 +148,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// The cluster's groups as this member knows them, including group 0, each with the numbers of
-    /// the members that are to hold it. A [`read`](Self::read) of group 0 brings it up to date.
+    /// the members that are to hold it. A [`read`](crate::Replica::read) of group 0 brings it up to date.
     ///
     /// A member without a factory also lists itself for a group that it must still open, so that
     /// the group can move away. [`group_statuses`](Self::group_statuses) says more.

@@ -220,6 +220,11 @@ pub(crate) fn open(
         if id == SYSTEM_GROUP || !config.groups.bears_damage {
             group.store.check()?;
         }
+        // The start that was to move the snapshot has ended early. That is no damage to repair.
+        let lacks_snapshot = group.store.applied().index.0 == 0 && opening.log_base(id).index.0 > 0;
+        if id == SYSTEM_GROUP && may_be_in_redb && lacks_snapshot {
+            ensure!(config.has_redb, needs_redb(config));
+        }
         if opening.forces() {
             if id == SYSTEM_GROUP {
                 opening.begin_forcing()?;
@@ -229,10 +234,6 @@ pub(crate) fn open(
         }
         let mut applied = group.store.applied();
         let base = opening.log_base(id);
-        // The start that was to move the snapshot has ended early. That is no damage to repair.
-        if id == SYSTEM_GROUP && may_be_in_redb && applied.index.0 == 0 && base.index.0 > 0 {
-            ensure!(config.has_redb, needs_redb(config));
-        }
         // The replica fails, and the other groups run.
         if id != SYSTEM_GROUP && config.groups.factory.is_some() && applied.index < base.index {
             group.store.note_gap();
@@ -266,8 +267,8 @@ pub(crate) fn open(
 
 fn needs_redb(config: &Config) -> anyhow::Error {
     FatalKind::Config.error(format!(
-        "{} is from release 0.1.3 or earlier, which kept its snapshot in redb: start it once with a \
-         build that has the feature `redb` of the crate `quorate`",
+        "{} is from release 0.1.3 or earlier, which kept its snapshot in redb: start it once with \
+         a build that has the feature `redb` of the crate `quorate`",
         config.data_dir.display()
     ))
 }

@@ -296,7 +296,7 @@ pub(crate) fn restore(
         origin.push(vfs.random()?);
     }
     identity.cluster_id = config.cluster_id(origin);
-    let bootstrap = Bootstrap::begin_bare(&vfs, dir, false)?;
+    let bootstrap = Bootstrap::begin_bare(&vfs, dir)?;
     let mut groups = Vec::new();
     for (&group, source) in &files {
         let mut file = open(source)?;

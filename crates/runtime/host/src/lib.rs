@@ -72,7 +72,3 @@ pub use raft::RaftLoop;
 pub use requests::{Milestone, Open, Pending, Stopwatch, Unanswered, Waiter};
 pub use runtime::{ApplyThread, HostBuilder, JobThreads, RaftThreads, StartError};
 pub use snapshot::{NewestState, SNAPSHOT_BYTES_PER_SECOND, StateSource, head as snapshot_head};
-
-/// The earlier name of [`RaftWaker`].
-#[deprecated = "renamed to `RaftWaker`"]
-pub type Doorbell<'a> = RaftWaker<'a>;

@@ -62,10 +62,6 @@ pub use node::{AddGroupError, Node, NodeShard};
 pub use peers::SendWindow;
 pub use peers::{Admission, DirectoryId, DirectoryMatch, PeerInfo, PeerRegistry};
 pub use peers::{PeerMessage, SnapshotProgress};
-pub use throttle::Throttle;
-
-/// The former name of [`PeerInfo`].
-#[deprecated = "renamed to `PeerInfo`"]
-pub type MemberCard = PeerInfo;
 #[doc(hidden)]
 pub use sharing::GroupTable;
+pub use throttle::Throttle;

@@ -62,19 +62,14 @@ impl Bootstrap {
         Ok((this, state.engine))
     }
 
-    /// As [`begin`](Self::begin), for a program that keeps its states itself. `uses_redb` is as for
-    /// [`open_bare_state`](crate::HostBuilder::open_bare_state).
+    /// As [`begin`](Self::begin), for a program that keeps its states itself.
     ///
     /// # Errors
     /// As [`begin`](Self::begin).
-    pub fn begin_bare(
-        vfs: &Arc<dyn Vfs>,
-        dir: &Path,
-        uses_redb: bool,
-    ) -> Result<Self, DataDirError> {
+    pub fn begin_bare(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Self, DataDirError> {
         let this = Self::clear(vfs, dir)?;
         let path = group_files::state(dir, SYSTEM_GROUP);
-        open_first_bare_state(vfs, &path, EngineConfig::default(), uses_redb, None).map(|_| this)
+        open_first_bare_state(vfs, &path, EngineConfig::default(), false, None).map(|_| this)
     }
 
     fn clear(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Self, DataDirError> {

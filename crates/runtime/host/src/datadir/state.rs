@@ -66,7 +66,7 @@ pub(crate) fn open_bare_state(
 }
 
 /// Opens the first group's state directory for a program that keeps its states itself. With
-/// `uses_redb` it has an engine, as earlier releases require. Otherwise a new one gets a marker,
+/// `uses_redb` its engine is opened, which may hold a snapshot. Otherwise a new one gets a marker,
 /// and an existing engine is neither read nor changed.
 pub(crate) fn open_first_bare_state(
     vfs: &Arc<dyn Vfs>,

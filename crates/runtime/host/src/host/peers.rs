@@ -157,12 +157,6 @@ impl Host {
         self.admission.peer_info(self.config.command_versions.1)
     }
 
-    /// The old name of [`Self::peer_info`].
-    #[deprecated = "renamed to `peer_info`"]
-    pub fn card(&self) -> PeerInfo {
-        self.peer_info()
-    }
-
     /// Whether a peer with this handshake is admitted. Call it before exchanging anything, on
     /// incoming and outgoing connections. Blocks on the disk at the first contact.
     pub fn admits(&self, peer: NodeId, peer_info: PeerInfo) -> Admission {

@@ -48,12 +48,6 @@ impl Host {
         waker
     }
 
-    /// The earlier name of [`Host::without_wake`].
-    #[deprecated = "renamed to `without_wake`"]
-    pub fn quietly(&self, put: impl FnOnce()) -> RaftWaker<'_> {
-        self.without_wake(put)
-    }
-
     /// As [`Host::without_wake`], and a task of this thread's runtime then runs the round,
     /// once the thread has polled its sockets and its other tasks. That one task serves all who
     /// bring input until then, so none of them has to yield. The runtime must keep running.
@@ -135,18 +129,6 @@ impl RaftWaker<'_> {
         })
         .await;
         self.run_inline();
-    }
-
-    /// The earlier name of [`RaftWaker::run_inline`].
-    #[deprecated = "renamed to `run_inline`"]
-    pub fn attend(self) {
-        self.run_inline();
-    }
-
-    /// The earlier name of [`RaftWaker::run_inline_last`].
-    #[deprecated = "renamed to `run_inline_last`"]
-    pub async fn attend_last(self) {
-        self.run_inline_last().await;
     }
 }
 

@@ -218,7 +218,7 @@ impl HostBuilder {
 
     /// Opens the state directory of a group that the log knows, or of the first group, for a
     /// program that keeps its states itself. Only the first group has an engine, and only with
-    /// `uses_redb`: earlier releases refuse a data directory without it.
+    /// `uses_redb`: release 0.1.3 of the library kept its snapshot there.
     ///
     /// # Errors
     /// As [`HostBuilder::open_state`].
