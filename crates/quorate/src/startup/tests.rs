@@ -122,8 +122,10 @@ async fn snapshot_in_redb_is_left_alone_until_a_build_with_the_feature_has_moved
     let refusal = start(home.path(), false).unwrap_err();
     assert!(refusal.to_string().contains("the feature `redb`"), "{refusal}");
     assert!(FatalKind::of(&refusal) == FatalKind::Config && files(home.path()) == before);
-    let moved = state(home.path(), true).await;
-    assert!(moved.ends_with(b"22") && moved == state(home.path(), false).await);
+    if cfg!(feature = "redb") {
+        let moved = state(home.path(), true).await;
+        assert!(moved.ends_with(b"22") && moved == state(home.path(), false).await);
+    }
 }
 
 #[tokio::test]
@@ -135,7 +137,9 @@ async fn interrupted_move_out_of_redb_is_not_taken_for_damage() {
     local.write(&quorate_vfs::RealVfs, home.path()).unwrap();
     let refusal = start(home.path(), false).unwrap_err();
     assert!(refusal.to_string().contains("the feature `redb`"), "{refusal}");
-    assert_eq!(state(home.path(), true).await, state(fixture("91dd2a3").path(), true).await);
+    if cfg!(feature = "redb") {
+        assert_eq!(state(home.path(), true).await, state(fixture("91dd2a3").path(), true).await);
+    }
 }
 
 #[test]

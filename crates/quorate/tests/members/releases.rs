@@ -55,6 +55,7 @@ fn pack(from: &Path, to: &Path) {
     }
 }
 
+#[cfg(feature = "redb")]
 #[tokio::test]
 async fn a_directory_of_a_release_is_served() {
     let home = tempfile::tempdir().unwrap();
@@ -68,6 +69,7 @@ async fn a_directory_of_a_release_is_served() {
 }
 
 /// The release kept its snapshot in the engine; the first start moves it into a file.
+#[cfg(feature = "redb")]
 #[tokio::test]
 async fn a_directory_of_a_release_takes_a_new_member() {
     let home = tempfile::tempdir().unwrap();
