@@ -3,7 +3,7 @@
 
 use std::io::Read;
 
-use quorate::{BoxError, Codec, FrozenState, Hosted, Machine, StateMachine};
+use quorate::{BoxError, FrozenState, Hosted, Machine, StateMachine};
 
 use crate::{AnswerOf, Model, Random, Test, Workload, deploy, snapshots, workload::Encoded};
 
@@ -44,7 +44,7 @@ impl<E: Machine, L: Machine> StateMachine for Either<E, L> {
         let mut earlier = Vec::new();
         machine.try_apply_batch(batch, &mut earlier)?;
         for answer in earlier {
-            let decoded = L::Codec::decode(&E::Codec::encode(&answer)?);
+            let decoded = Self::decode_answer(&Hosted::<E>::encode_answer(&answer)?);
             let why = "the later release cannot decode an answer of the earlier one";
             answers.push(decoded.map_err(|error| format!("{why}: {error}"))?);
         }
@@ -88,11 +88,11 @@ impl<E: Machine, L: Machine> StateMachine for Either<E, L> {
     }
 
     fn encode_answer(answer: &L::Answer) -> Result<Vec<u8>, BoxError> {
-        L::Codec::encode(answer)
+        Hosted::<L>::encode_answer(answer)
     }
 
     fn decode_answer(bytes: &[u8]) -> Result<L::Answer, BoxError> {
-        L::Codec::decode(bytes)
+        Hosted::<L>::decode_answer(bytes)
     }
 }
 

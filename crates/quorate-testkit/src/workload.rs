@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use quorate::{Codec, Hosted, Machine};
+use quorate::{Hosted, Machine};
 
 use crate::{Model, Random, Test, test::Twin};
 
@@ -56,7 +56,7 @@ pub(crate) struct Encoded<T>(pub(crate) T);
 
 #[allow(clippy::panic, reason = "a run reports a panic as its failure")]
 fn decode<M: Machine>(command: &[u8]) -> M::Command {
-    M::Codec::decode(command).unwrap_or_else(|error| panic!("cannot decode a command: {error}"))
+    Hosted::<M>::decode(command).unwrap_or_else(|error| panic!("cannot decode a command: {error}"))
 }
 
 impl<W: Workload> Test for Encoded<W> {

@@ -133,8 +133,8 @@ impl Machine for Unchecked {
     }
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
-        let frozen = self.0.snapshot()?;
-        Ok(FrozenState::new(move |to| frozen.write_to(to)))
+        let state = self.0.clone();
+        Ok(FrozenState::new(move |to| Ok(rmp_serde::encode::write_named(to, &state)?)))
     }
 
     fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {

@@ -27,7 +27,9 @@ pub(crate) const LINEAGE_VERSION: u8 = 5;
 pub(crate) const RESTORES_VERSION: u8 = 6;
 /// The version of programs' versions, and of the other formats that release 0.5.0 cannot read.
 pub(crate) const DEPLOYS_VERSION: u8 = 7;
-pub(crate) const NEWEST_VERSION: u8 = DEPLOYS_VERSION;
+/// The version of the members that drop no field of a command. No entry needs it.
+pub(crate) const NAMES_VERSION: u8 = 8;
+pub(crate) const NEWEST_VERSION: u8 = NAMES_VERSION;
 
 /// The prefix of library commands. It is random, so that no command logged by a release without
 /// them begins with it.

@@ -177,6 +177,13 @@ pub enum Error {
          start it, or remove it"
     )]
     OlderProgram(u64),
+    /// The program of the member with this number cannot decode the command, or would drop one of
+    /// its values. This member's log names the field. Nothing was done.
+    #[error(
+        "the program of member {0} cannot read the whole command: finish the deploy, or leave out \
+         the field or variant that this member's logged warning names"
+    )]
+    UnreadableCommand(u64),
     /// The disk of this member has no room for the command or the snapshot, or the voters that have
     /// room are no majority. Nothing was done. Commands are taken again as soon as there is room.
     #[error(
@@ -192,7 +199,7 @@ impl Error {
             Self::NoLeader | Self::Overloaded | Self::Faulted | Self::TooLarge => true,
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
             Self::OlderRelease | Self::NotHere | Self::GroupLost | Self::DiskFull => true,
-            Self::VersionNotRaised(_) | Self::OlderProgram(_) => true,
+            Self::VersionNotRaised(_) | Self::OlderProgram(_) | Self::UnreadableCommand(_) => true,
             Self::AlreadyApplied => false,
             Self::Timeout | Self::Unknown(_) | Self::Stopped | Self::GroupFailed => false,
             Self::SessionExpired | Self::AnswerLost | Self::GroupRemoved => false,

@@ -10,7 +10,7 @@ use quorate_raft::NodeId;
 pub use crate::replicated::Replicated;
 use crate::{
     Config, Error, FrozenState, Member, RequestId, StateMachine,
-    machine::{Form, Unreadable},
+    machine::{Encoded, Form, Unreadable},
     process::Roster,
     startup::{self, Opened},
 };
@@ -39,16 +39,11 @@ impl<M: StateMachine> fmt::Debug for Sides<M> {
 
 /// The bytes that an upgraded member writes for `state`, once it has read them back.
 pub fn snapshot_bytes(state: FrozenState) -> anyhow::Result<Vec<u8>> {
+    if let Some(typed) = state.typed() {
+        return Form::first_in_memory(typed);
+    }
     let mut bytes = Vec::new();
-    let Some(typed) = state.typed() else {
-        return state.write_to(&mut bytes).map(|()| bytes).map_err(|error| anyhow::anyhow!(error));
-    };
-    Form::first_readable(Form::CURRENT, |form| {
-        bytes.clear();
-        typed.write(form, &mut bytes).map_err(|error| anyhow::anyhow!(error))?;
-        Ok(typed.read_back(form, &mut &*bytes)?)
-    })?;
-    Ok(bytes)
+    state.write_to(&mut bytes).map(|()| bytes).map_err(|error| anyhow::anyhow!(error))
 }
 
 /// Whether [`snapshot_bytes`] failed because the state does not read back.
@@ -98,7 +93,7 @@ pub async fn propose<M: StateMachine>(
     command: Vec<u8>,
 ) -> Result<M::Answer, Error> {
     match request {
-        Some(request) => member.submit_once(request, command, None).await,
+        Some(request) => member.submit_once(request, Encoded::of(command)).await,
         None => member.submit(command).await,
     }
 }

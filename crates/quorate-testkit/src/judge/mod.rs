@@ -5,6 +5,7 @@
 //! time: an operation that begins after another was acknowledged comes after it.
 
 mod groups;
+mod releases;
 mod replay;
 
 use std::{
@@ -286,6 +287,7 @@ impl<'a, T: Test> Judge<'a, T> {
             let evidence = difference(&place, found, ("the model's", &right));
             return Err(Breach::new(Promise::Linearizable, evidence));
         }
+        self.rehearse_rollback(&place)?;
         self.maybe_restore()
     }
 

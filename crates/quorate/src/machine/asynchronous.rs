@@ -35,6 +35,9 @@ pub trait AsyncMachine: Send + Sync + 'static {
     /// See [`Machine::VERSION`].
     const VERSION: u32 = 0;
 
+    /// See [`Machine::DROPPED_FIELDS`].
+    const DROPPED_FIELDS: &'static [&'static str] = &[];
+
     /// See [`Machine::version_of`].
     #[allow(unused_variables, reason = "the manual shows the name")]
     fn version_of(command: &Self::Command) -> u32 {
@@ -123,6 +126,7 @@ impl<M: AsyncMachine> Machine for OnRuntime<M> {
     type Snapshot = FrozenState;
 
     const BATCH_COMMANDS_MAX: usize = M::BATCH_COMMANDS_MAX;
+    const DROPPED_FIELDS: &'static [&'static str] = M::DROPPED_FIELDS;
     const NEEDS_EXECUTOR: bool = true;
     const VERSION: u32 = M::VERSION;
 

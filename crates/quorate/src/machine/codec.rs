@@ -1,6 +1,6 @@
 //! The encodings of commands and answers.
 
-use super::BoxError;
+use super::{BoxError, Machine, dropping};
 use crate::Error;
 
 /// An encoding of commands or answers of type `T`. The library has [`RawBytes`], and `MessagePack`
@@ -12,11 +12,10 @@ pub trait Codec<T> {
     /// Decodes the value that `encode` was given.
     fn decode(bytes: &[u8]) -> Result<T, BoxError>;
 
-    /// As `encode`, whether members of release 0.1.4 would end at these bytes, and whether they
-    /// have been decoded.
+    /// As `encode`, for a command. `is_for_earlier` asks for the bytes of release 0.6.0.
     #[doc(hidden)]
-    fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool, bool), BoxError> {
-        Ok((Self::encode(value)?, false, false))
+    fn encode_for_log(value: &T, _is_for_earlier: bool) -> Result<Encoded, BoxError> {
+        Self::encode(value).map(Encoded::of)
     }
 }
 
@@ -36,25 +35,51 @@ impl Codec<Vec<u8>> for RawBytes {
 
 /// A command as the log holds it.
 #[derive(Debug)]
-pub(crate) struct Encoded {
+#[allow(unnameable_types, reason = "only the library's codecs make one")]
+pub struct Encoded {
     pub(crate) bytes: Vec<u8>,
+    /// Identifies its fields and variants, which the peers' programs must know.
+    pub(crate) names: Vec<u64>,
     /// Whether members of release 0.1.4 would end at it.
     pub(crate) has_extension: bool,
     /// The version that it needs, if the bytes are known to decode.
     pub(crate) version: Option<u32>,
 }
 
-pub(crate) fn encode_command<C: Codec<T>, T>(command: &T) -> Result<Encoded, Error> {
-    let (bytes, has_extension, is_decoded) = C::encode_for_log(command).map_err(|error| {
+impl Encoded {
+    /// A command of which nothing else is known.
+    pub(crate) fn of(bytes: Vec<u8>) -> Self {
+        Self { bytes, names: Vec::new(), has_extension: false, version: None }
+    }
+}
+
+pub(crate) fn encode_command<M: Machine>(
+    command: &M::Command,
+    is_for_earlier: bool,
+) -> Result<Encoded, Error> {
+    let encode = || M::Codec::encode_for_log(command, is_for_earlier);
+    dropping::allowing(M::DROPPED_FIELDS, encode).map_err(|error| {
         tracing::debug!(%error, "a command is refused");
-        Error::Invalid("the command cannot be serialized")
-    })?;
-    Ok(Encoded { bytes, has_extension, version: is_decoded.then_some(0) })
+        Error::Invalid("the command cannot be serialized, or does not read back")
+    })
+}
+
+/// Encodes an answer of `M`.
+pub(super) fn encode<M: Machine>(answer: &M::Answer) -> Result<Vec<u8>, BoxError> {
+    dropping::allowing(M::DROPPED_FIELDS, || M::Codec::encode(answer))
+}
+
+/// Decodes a command or an answer of `M`.
+pub(super) fn decode<M: Machine<Codec: Codec<T>>, T>(bytes: &[u8]) -> Result<T, BoxError> {
+    dropping::allowing(M::DROPPED_FIELDS, || <M::Codec as Codec<T>>::decode(bytes))
 }
 
 /// Decodes a committed command.
-pub(crate) fn decode_command<C: Codec<T>, T>(index: u64, command: &[u8]) -> Result<T, BoxError> {
-    let advice = "and may need a later version of this program";
-    C::decode(command)
+pub(super) fn decode_command<M: Machine>(
+    index: u64,
+    command: &[u8],
+) -> Result<M::Command, BoxError> {
+    let advice = "and may need another version of this program";
+    decode::<M, M::Command>(command)
         .map_err(|error| format!("command {index} cannot be decoded, {advice}: {error}").into())
 }

@@ -67,6 +67,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         Ok(0)
     }
 
+    /// The bytes that the releases of the library give this command.
+    #[doc(hidden)]
+    fn encodings_of(_command: &[u8]) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
     /// [`Machine::VERSION`].
     #[doc(hidden)]
     fn declared_version(&self) -> u32 {

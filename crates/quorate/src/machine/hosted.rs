@@ -3,8 +3,9 @@
 use std::{io::Read, ops::Deref};
 
 use super::{
-    Batch, BoxError, Codec, FrozenState, LogPosition, Machine, SnapshotOf, StateMachine,
-    decode_command, encode_command,
+    Batch, BoxError, FrozenState, LogPosition, Machine, SnapshotOf, StateMachine,
+    codec::{decode, decode_command, encode},
+    dropping, encode_command,
 };
 use crate::Error;
 
@@ -33,7 +34,13 @@ impl<M: Machine> Hosted<M> {
     /// # Errors
     /// [`Error::Invalid`]: the codec cannot encode it.
     pub fn encode(command: &M::Command) -> Result<Vec<u8>, Error> {
-        encode_command::<M::Codec, _>(command).map(|encoded| encoded.bytes)
+        encode_command::<M>(command, false).map(|encoded| encoded.bytes)
+    }
+
+    /// Decodes a command as a member does, for the test kit.
+    #[doc(hidden)]
+    pub fn decode(command: &[u8]) -> Result<M::Command, BoxError> {
+        decode::<M, M::Command>(command)
     }
 }
 
@@ -51,7 +58,7 @@ impl<M: Machine> StateMachine for Hosted<M> {
     ) -> Result<(), BoxError> {
         let Some(&(index, _)) = batch.last() else { return Ok(()) };
         let decode = |&(index, command): &(u64, &[u8])| {
-            decode_command::<M::Codec, M::Command>(index, command).map(|it| (index, it))
+            decode_command::<M>(index, command).map(|it| (index, it))
         };
         let batch = batch.iter().map(decode).collect::<Result<_, _>>()?;
         let position = LogPosition { index, owner: self.owner };
@@ -60,7 +67,14 @@ impl<M: Machine> StateMachine for Hosted<M> {
     }
 
     fn checked_version(command: &[u8]) -> Result<u32, BoxError> {
-        M::Codec::decode(command).map(|command| M::version_of(&command))
+        decode::<M, M::Command>(command).map(|command| M::version_of(&command))
+    }
+
+    fn encodings_of(command: &[u8]) -> Vec<Vec<u8>> {
+        let Ok(command) = decode::<M, M::Command>(command) else { return Vec::new() };
+        let encoded =
+            [false, true].map(|is_for_earlier| encode_command::<M>(&command, is_for_earlier));
+        encoded.into_iter().flatten().map(|it| it.bytes).collect()
     }
 
     fn declared_version(&self) -> u32 {
@@ -72,11 +86,12 @@ impl<M: Machine> StateMachine for Hosted<M> {
     }
 
     fn freeze_state(&self) -> Result<FrozenState, BoxError> {
-        self.machine.snapshot()
+        dropping::allowing(M::DROPPED_FIELDS, || self.machine.snapshot())
     }
 
     fn restore_from(&mut self, index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
-        self.machine.restore(from, LogPosition { index, owner: self.owner })
+        let position = LogPosition { index, owner: self.owner };
+        dropping::allowing(M::DROPPED_FIELDS, || self.machine.restore(from, position))
     }
 
     fn applied_on_disk(&self) -> Option<u64> {
@@ -101,11 +116,11 @@ impl<M: Machine> StateMachine for Hosted<M> {
     }
 
     fn encode_answer(answer: &M::Answer) -> Result<Vec<u8>, BoxError> {
-        M::Codec::encode(answer)
+        encode::<M>(answer)
     }
 
     fn decode_answer(bytes: &[u8]) -> Result<M::Answer, BoxError> {
-        M::Codec::decode(bytes)
+        decode::<M, M::Answer>(bytes)
     }
 }
 

@@ -4,6 +4,7 @@ mod asynchronous;
 mod batch;
 mod codec;
 mod driven;
+pub(crate) mod dropping;
 mod hosted;
 #[cfg(feature = "serde")]
 mod message_pack;
@@ -26,7 +27,7 @@ pub use self::{
     witness::Witness,
 };
 pub(crate) use self::{
-    codec::{Encoded, decode_command, encode_command},
+    codec::{Encoded, encode_command},
     snapshot::{TooDeep, discard},
     typed_state::{ContentHashes, Form, TypedState, Unreadable},
 };
@@ -105,6 +106,11 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// [guide](guide/deploys/index.html) shows how.
     const VERSION: u32 = 0;
 
+    /// The names of fields that this release has removed from its commands, answers or state, at
+    /// any depth. `MessagePack` drops their values. Any other field that the program lacks is an
+    /// error, unless it is empty.
+    const DROPPED_FIELDS: &'static [&'static str] = &[];
+
     /// See [`StateMachine::needs_executor`].
     #[doc(hidden)]
     const NEEDS_EXECUTOR: bool = false;
@@ -133,7 +139,7 @@ pub trait Machine: Sized + Send + Sync + 'static {
     /// An error ends this replica, or fails the backup or transfer that asked. Nothing is lost.
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
         const { assert!(<Self::Snapshot as SnapshotOf<Self>>::IS_PROVIDED, "{}", NOT_PROVIDED) };
-        Self::Snapshot::freeze_machine(self)
+        dropping::allowing(Self::DROPPED_FIELDS, || Self::Snapshot::freeze_machine(self))
     }
 
     /// Replaces the whole state with the one that a [`FrozenState`] wrote. `from` is buffered, and
@@ -146,7 +152,7 @@ pub trait Machine: Sized + Send + Sync + 'static {
     #[allow(unused_variables, reason = "the manual shows the name")]
     fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
         const { assert!(<Self::Snapshot as SnapshotOf<Self>>::IS_PROVIDED, "{}", NOT_PROVIDED) };
-        Self::Snapshot::replace_machine(self, from)
+        dropping::allowing(Self::DROPPED_FIELDS, || Self::Snapshot::replace_machine(self, from))
     }
 
     /// For a state on disk, the position that it stored last, or the default one if it is empty.

@@ -7,7 +7,7 @@ use std::{
 
 #[cfg(feature = "serde")]
 use super::message_pack::{Cloned, Survey};
-use super::{BoxError, Form, StateMachine, TypedState};
+use super::{BoxError, Form, StateMachine, TypedState, dropping};
 
 type WriteState = dyn FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send;
 
@@ -26,18 +26,18 @@ impl FrozenState {
     pub fn new(
         write: impl FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send + 'static,
     ) -> Self {
-        Self(Content::Stream(Box::new(write)))
+        let dropped = dropping::listed();
+        Self(Content::Stream(Box::new(move |to| dropping::allowing(dropped, || write(to)))))
     }
 
-    /// Writes the state. That of `type Snapshot = Self` has its fields by position, as in every
-    /// release, and is not read back. Members hash these bytes to compare their states.
+    /// Writes the state. That of `type Snapshot = Self` is first encoded in memory, and read back.
     ///
     /// # Errors
-    /// Those of the function given to [`new`](Self::new).
+    /// Those of the function given to [`new`](Self::new), or the state does not read back.
     pub fn write_to(self, to: &mut dyn Write) -> Result<(), BoxError> {
         match self.0 {
             Content::Stream(write) => write(to),
-            Content::Typed(state) => state.write(Form::Positional, to),
+            Content::Typed(state) => Ok(to.write_all(&Form::first_in_memory(&*state)?)?),
         }
     }
 

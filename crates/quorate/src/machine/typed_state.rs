@@ -7,41 +7,53 @@ use std::io::{Read, Write};
 
 use super::BoxError;
 
-/// An encoding of a state in `MessagePack`.
+/// An encoding of a state in `MessagePack`. In all of them, structs are maps by field name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// Structs are maps by field name. Earlier releases read it too.
-    Named,
-    /// Structs are arrays, as earlier releases write them.
-    Positional,
-    /// As `Named`, and types such as `IpAddr` have their text form. Serde expects that form inside
-    /// of flattened fields, and of internally tagged and untagged enums. Earlier releases refuse
-    /// it.
-    Readable,
+#[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only typed states have it"))]
+pub(crate) struct Form {
+    /// Types such as `IpAddr` have their text form. Serde expects that form inside of flattened
+    /// fields, and of internally tagged and untagged enums. Release 0.5.0 refuses it.
+    pub(crate) is_readable: bool,
+    /// Fields have the names under which the type reads them, where it writes others.
+    pub(crate) is_translated: bool,
 }
 
 impl Form {
-    /// The forms to try once all members have command version 7. A state that release 0.5.0 could
-    /// hold never gets to the last one, so the way back to that release stays open.
-    pub(crate) const CURRENT: &[Self] = &[Self::Named, Self::Positional, Self::Readable];
-    /// The forms to try while the release of an initial member is unknown.
-    pub(crate) const UNMET: &[Self] = &[Self::Named, Self::Positional];
-    /// The forms to try while a member is older. Its program may have other names for the fields.
-    pub(crate) const RELEASED: &[Self] = &[Self::Positional, Self::Named];
+    /// The forms in the order in which they are tried.
+    pub(crate) const ALL: &[Self] = &[
+        Self { is_readable: false, is_translated: false },
+        Self { is_readable: false, is_translated: true },
+        Self { is_readable: true, is_translated: false },
+        Self { is_readable: true, is_translated: true },
+    ];
+    /// The forms that release 0.5.0 reads.
+    pub(crate) const COMPACT: &[Self] = Self::ALL.split_at(2).0;
+
+    /// The bytes of `state` in the first form that reads back.
+    pub(crate) fn first_in_memory(state: &dyn TypedState) -> anyhow::Result<Vec<u8>> {
+        Self::first_readable(Self::ALL, |form| {
+            let mut bytes = Vec::new();
+            state.write(form, &mut bytes).map_err(|error| anyhow::anyhow!(error))?;
+            state.read_back(form, &mut &*bytes)?;
+            Ok(bytes)
+        })
+    }
 
     /// Calls `attempt` with one form after another, for as long as the state is [`Unreadable`].
     pub(crate) fn first_readable<T>(
         forms: &[Self],
         mut attempt: impl FnMut(Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let mut outcome = Err(anyhow::anyhow!("no form is allowed"));
+        let mut cause = anyhow::anyhow!("no form is allowed");
         for form in forms {
-            outcome = attempt(*form);
-            if !outcome.as_ref().is_err_and(Unreadable::caused) {
-                break;
+            match attempt(*form) {
+                // The names of a translation are guesses, so its error may mislead.
+                Err(error) if Unreadable::caused(&error) && form.is_translated => {}
+                Err(error) if Unreadable::caused(&error) => cause = error,
+                outcome => return outcome,
             }
         }
-        outcome
+        Err(cause)
     }
 }
 
@@ -56,6 +68,10 @@ pub(crate) struct ContentHashes {
 /// A clone of a state, which can be written more than once.
 pub(crate) trait TypedState: Send {
     fn write(&self, form: Form, to: &mut dyn Write) -> Result<(), BoxError>;
+
+    /// Writes the bytes that members hash to compare their states, which are the same in every
+    /// release. They have the fields by position, and are never read.
+    fn write_for_hash(&self, to: &mut dyn Write) -> Result<(), BoxError>;
 
     /// A hash of the state that ignores the order of maps and sets.
     fn content_hashes(&self) -> Option<ContentHashes>;
@@ -100,10 +116,10 @@ mod tests {
                 forms.push(form);
                 Err::<(), _>(error())
             };
-            Form::first_readable(Form::CURRENT, attempt).unwrap_err();
+            Form::first_readable(Form::ALL, attempt).unwrap_err();
             forms
         };
-        assert_eq!(tried(|| Unreadable::Changed("a field".into()).into()), Form::CURRENT);
-        assert_eq!(tried(|| anyhow::anyhow!("the disk is full")), [Form::Named]);
+        assert_eq!(tried(|| Unreadable::Changed("a field".into()).into()), Form::ALL);
+        assert_eq!(tried(|| anyhow::anyhow!("the disk is full")), Form::ALL[..1]);
     }
 }

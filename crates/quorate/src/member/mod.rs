@@ -13,6 +13,7 @@ mod sessions;
 mod snapshots;
 mod status;
 mod versions;
+mod vetting;
 
 use std::{
     cell::Cell,
@@ -23,11 +24,6 @@ use std::{
     },
 };
 
-use quorate_host::{
-    Waiter,
-    oneshot::{Slot, Wait},
-};
-use quorate_node::Scope;
 use quorate_raft::Mono;
 
 pub use self::{
@@ -41,7 +37,7 @@ pub use self::{
     versions::Versions,
 };
 use crate::{
-    Error, FatalError, StateMachine, command,
+    Error, FatalError, StateMachine,
     machine::Encoded,
     process::Process,
     replicated::SharedState,
@@ -116,8 +112,8 @@ impl<M: StateMachine> Member<M> {
             }
         }
         match request {
-            Some(request) => self.submit_once(request, command.bytes, command.version).await,
-            None => self.submit_with(command.bytes, command.version).await,
+            Some(request) => self.submit_once(request, command).await,
+            None => self.submit_with(command).await,
         }
     }
 
@@ -129,26 +125,18 @@ impl<M: StateMachine> Member<M> {
 
     /// Proposes a command outside of any session.
     pub(crate) async fn submit(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
-        self.submit_with(command, None).await
+        self.submit_with(Encoded::of(command.as_ref().to_vec())).await
     }
 
-    /// The same, with the `version` of a command that has been decoded already.
-    async fn submit_with(
-        &self,
-        command: impl AsRef<[u8]>,
-        version: Option<u32>,
-    ) -> Result<M::Answer, Error> {
+    async fn submit_with(&self, command: Encoded) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
-        let version = Self::check(command.as_ref(), version)?;
+        let version = Self::check(&command.bytes, command.version)?;
         if version > self.version() {
             Box::pin(self.require_version(version, None)).await?;
         }
         self.until_proposable().await?;
-        self.process().admit_command(group, command.as_ref().len())?;
-        let slot = Slot::anywhere();
-        let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
-        group.replica.propose(pending, &command::plain(command.as_ref()), Scope::Anywhere, waiter);
-        Ok(Wait(slot).await?)
+        self.process().admit_command(group, command.bytes.len())?;
+        self.propose_vetted(pending, None, command).await
     }
 
     /// Waits until this handle's state machine can take a command.

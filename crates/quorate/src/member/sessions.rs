@@ -1,15 +1,9 @@
 //! Commands that take effect once, however often they are retried.
 
-use std::{fmt, str::FromStr, sync::Arc};
-
-use quorate_host::{
-    Waiter,
-    oneshot::{Slot, Wait},
-};
-use quorate_node::Scope;
+use std::{fmt, str::FromStr};
 
 use super::Member;
-use crate::{Error, StateMachine, command::Command, replicated::SharedState};
+use crate::{Error, StateMachine, command::Command, machine::Encoded, replicated::SharedState};
 
 /// Names one command of a session. It is valid at every member of its group, and a remote client
 /// can hold it as text: it implements `Display` and `FromStr`.
@@ -87,22 +81,16 @@ impl<M: StateMachine> Member<M> {
     pub(crate) async fn submit_once(
         &self,
         request: RequestId,
-        command: impl AsRef<[u8]>,
-        version: Option<u32>,
+        command: Encoded,
     ) -> Result<M::Answer, Error> {
         let SharedState { group, pending_once, .. } = &*self.0.state;
-        let version = Self::check(command.as_ref(), version)?;
+        let version = Self::check(&command.bytes, command.version)?;
         if version > self.version() {
             Box::pin(self.require_version(version, Some(request))).await?;
         }
         self.until_proposable().await?;
-        self.process().admit_command(group, command.as_ref().len())?;
-        let slot = Slot::anywhere();
-        let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
-        let entry = Command::Once(request, command.as_ref()).encode();
-        group.replica.propose(pending_once, &entry, Scope::Anywhere, waiter);
-        drop(entry);
-        Wait(slot).await?
+        self.process().admit_command(group, command.bytes.len())?;
+        self.propose_vetted(pending_once, Some(request), command).await?
     }
 
     /// Closes the session of `request`, if it is open.

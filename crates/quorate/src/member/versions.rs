@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_raft::NodeId;
+use quorate_raft::{Mono, NodeId};
 
 use super::Member;
 use crate::{
@@ -114,10 +114,23 @@ impl<M: StateMachine> Member<M> {
         if self.has_version(version).await? {
             return Ok(());
         }
-        // An older program may have proposed this request, in a form that it knows.
-        let was_applied = |_: &M| request.is_some_and(|it| self.0.state.has_reached(it));
-        let was_applied = self.look_when_free(began, 0, was_applied).await?;
-        Err(if was_applied { Error::AlreadyApplied } else { Error::VersionNotRaised(version) })
+        Err(self.refusal(Error::VersionNotRaised(version), request, began).await)
+    }
+
+    /// The error for a command that is kept out of the log for this `cause`. Another program may
+    /// have proposed its request, in a form that it knows.
+    pub(super) async fn refusal(
+        &self,
+        cause: Error,
+        request: Option<RequestId>,
+        began: Mono,
+    ) -> Error {
+        let Some(request) = request else { return cause };
+        match self.look_when_free(began, 0, |_| self.0.state.has_reached(request)).await {
+            Ok(true) => Error::AlreadyApplied,
+            Ok(false) => cause,
+            Err(error) => error,
+        }
     }
 
     /// Whether the group had `version` before this call. This member may not have applied the

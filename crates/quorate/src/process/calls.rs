@@ -20,7 +20,7 @@ use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
 use super::{
     Group, Process, addresses, initial_state, notices, relay, reports, restoring,
-    retirement::Purpose, room,
+    retirement::Purpose, room, vetting,
 };
 use crate::{
     codec::{Decoder, Encoder},
@@ -177,6 +177,19 @@ impl Process {
                 if body.first() == Some(&initial_state::ANSWER) =>
             {
                 self.take_initial_answer(from, &body);
+            }
+            Some(ServiceMessage::Request { id, body })
+                if body.first() == Some(&vetting::QUESTION) =>
+            {
+                self.take_vetting_question(from, id, body);
+            }
+            Some(ServiceMessage::Request { id, body })
+                if body.first() == Some(&vetting::VERDICT) =>
+            {
+                self.take_verdict(from, id, &body);
+            }
+            Some(ServiceMessage::Request { body, .. }) if *body == [vetting::CONNECTED] => {
+                self.forget_verdicts(from);
             }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);

@@ -30,6 +30,7 @@ mod session_clock;
 mod signal;
 mod spare;
 mod stall;
+mod vetting;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -99,6 +100,9 @@ pub(crate) struct Process {
     rounds: Mutex<balance::Rounds>,
     peers: Mutex<PeerBook>,
     calls: Calls,
+    vetting: Mutex<vetting::Vetting>,
+    /// Whether a member is known to run release 0.6.0 of the library, or an earlier one.
+    pub(crate) has_earlier_release: AtomicBool,
     reports: Mutex<Reports>,
     other_clusters: Mutex<OtherClusters>,
     old_copy: OldCopyGuard,
@@ -125,7 +129,7 @@ impl Process {
     ) -> anyhow::Result<Self> {
         let first = Arc::clone(groups.get(&SYSTEM_GROUP).context("there is no first group")?);
         let me = first.replica.host.identity.me;
-        Ok(Self {
+        let this = Self {
             needs_executor: AtomicBool::new(config.groups.needs_executor),
             addresses: Mutex::new(addresses::Addresses::new(&config, &local, me)),
             config,
@@ -153,13 +157,17 @@ impl Process {
             rounds: Mutex::default(),
             peers: Mutex::default(),
             calls: Calls::new(number),
+            vetting: Mutex::default(),
+            has_earlier_release: AtomicBool::new(false),
             reports: Mutex::default(),
             other_clusters: Mutex::default(),
             leaving: Mutex::default(),
             ended: Ended::default(),
             stops_async: Arc::default(),
             counters,
-        })
+        };
+        this.note_releases();
+        Ok(this)
     }
 
     pub(crate) fn group(&self, id: GroupId) -> Option<Arc<Group>> {
@@ -199,6 +207,7 @@ impl Process {
         self.tend_polls(&records, further);
         self.exchange_notices(stalls > 0);
         self.exchange_reports();
+        self.tend_vetting();
         let records = self.records().unwrap_or_default();
         let mut turns = leader::MOVES_MAX;
         for group in further {

@@ -14,7 +14,7 @@ use quorate_host::{Waiter, nanoseconds};
 use quorate_node::{DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, Membership, Mono, NodeId};
 
-use super::{Group, Process, leader::Pause};
+use super::{Group, Process, leader::Pause, vetting};
 use crate::codec::{Decoder, Encoder};
 
 /// The kind of the service request that carries a report. It has no reply.
@@ -74,6 +74,10 @@ impl Process {
         self.send_notice(peer);
         self.old_copy.greet(peer);
         self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: self.report() });
+        // The transport may not tell the peer of a quick restart.
+        let body = Bytes::from_static(&[vetting::CONNECTED]);
+        self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body });
+        self.forget_verdicts(peer);
         self.host.peer_connected(peer);
         self.news.wake_ticker();
     }
@@ -124,6 +128,7 @@ impl Process {
             Some((peers, groups))
         });
         let Some((peers, groups)) = report else { return };
+        self.heard_from(sender);
         for (node, info) in peers {
             let is_live = || self.known().iter().any(|it| it.node == node && it.is_live());
             if !self.host.knows_any_directory(node) && is_live() {

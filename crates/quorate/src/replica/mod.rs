@@ -10,6 +10,7 @@ use std::{
     future::poll_fn,
     ops::Deref,
     pin::{Pin, pin},
+    sync::atomic::Ordering::Relaxed,
     task::Poll,
     time::Duration,
 };
@@ -52,7 +53,8 @@ impl<M: Machine> Replica<M> {
     /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
     /// proposed again.
     pub fn propose(&self, command: &M::Command) -> Proposal<M> {
-        let encoded = encode_command::<M::Codec, _>(command).map(|mut encoded| {
+        let is_for_earlier = self.process().has_earlier_release.load(Relaxed);
+        let encoded = encode_command::<M>(command, is_for_earlier).map(|mut encoded| {
             encoded.version = encoded.version.map(|_| M::version_of(command));
             encoded
         });

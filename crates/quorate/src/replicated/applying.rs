@@ -78,6 +78,12 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                     Ok(Admitted::Repeated(answer)) => {
                         M::decode_answer(answer).ok().ok_or(Error::AnswerLost)
                     }
+                    // The first attempt may have the encoding of another release of the library.
+                    Err(error @ Error::AlreadyApplied) if own.is_some() => {
+                        let encodings = M::encodings_of(command);
+                        let kept = encodings.iter().find_map(|it| sessions.answer_to(request, it));
+                        kept.and_then(|answer| M::decode_answer(answer).ok()).ok_or(error)
+                    }
                     Err(error) => Err(error),
                 };
                 self.answers.once.extend(own.map(|own| (own, answer)));

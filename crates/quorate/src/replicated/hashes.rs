@@ -6,10 +6,11 @@ use std::{
     io::{self, Write},
 };
 
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use siphasher::sip::SipHasher13;
 
-use crate::{FrozenState, snapshot::write_frozen};
+use crate::{FrozenState, fatal::catch, snapshot::write_frozen};
 
 /// The number of hashes kept for the member that requested them.
 const STATE_HASHES_MAX: usize = 16;
@@ -48,7 +49,11 @@ impl Hashes {
     /// Ends the hash of `index`, by hashing `state` if there is one.
     pub(crate) fn end(&self, index: u64, state: Option<FrozenState>) {
         let mut hasher = Hashing(SipHasher13::new());
-        let hash = match state.map(|state| write_frozen(state, &mut hasher)) {
+        let write = |state: FrozenState| match state.typed() {
+            Some(typed) => catch(|| typed.write_for_hash(&mut hasher).map_err(|it| anyhow!(it))),
+            None => write_frozen(state, &mut hasher),
+        };
+        let hash = match state.map(write) {
             Some(Ok(())) => StateHash::Done(hasher.0.finish()),
             Some(Err(error)) => {
                 tracing::warn!(index, error = format!("{error:#}"), "the state cannot be hashed");

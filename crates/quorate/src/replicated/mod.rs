@@ -5,6 +5,7 @@
 
 mod applying;
 mod beginning;
+mod dropped;
 mod hashes;
 pub(crate) mod library_state;
 mod lineage;
@@ -61,6 +62,7 @@ use crate::{
     Error, FrozenState, StateMachine,
     command::Command,
     jobs::machine_thread,
+    machine::dropping,
     process::{Counters, Group, Process},
     snapshot::{Head, Pace, SnapshotFailure, SnapshotFile},
 };
@@ -91,6 +93,8 @@ pub struct Replicated<M: StateMachine> {
     stops_async: Option<Arc<AtomicBool>>,
     /// Whether a state stays if it cannot be copied.
     needs_copies: bool,
+    /// Whether the newest snapshot or the log holds a value that the state has dropped.
+    has_dropped: bool,
     counters: Arc<Counters>,
     /// The promised interface says that this type is not `Sync`.
     not_sync: PhantomData<Cell<()>>,
@@ -134,7 +138,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn recover(process: &Process, group: Arc<Group>, mut machine: M) -> anyhow::Result<Self> {
-        group.versions.declare(machine.declared_version());
+        group.versions.declare(&machine);
         group.store.check()?;
         let provenance = Provenance::of(process, &group);
         let on_disk = machine.applied_on_disk();
@@ -156,6 +160,7 @@ impl<M: StateMachine> Replicated<M> {
             noticed: 0,
             stops_async,
             needs_copies: process.config.groups.needs_copies(),
+            has_dropped: false,
             counters: Arc::clone(&process.counters),
             not_sync: PhantomData,
         };
@@ -165,7 +170,10 @@ impl<M: StateMachine> Replicated<M> {
             process.check_opening(group, &provenance, index, owner, keep)?;
         }
         group.is_on_disk.get_or_init(|| this.is_on_disk);
+        dropping::take_loss();
         this.begin(process)?;
+        let kept = this.keep_dropped();
+        this.bear(kept)?;
         if this.is_on_disk && store.newest_file().is_some() {
             process.end_opening(&this.state.group);
         }
@@ -187,6 +195,10 @@ impl<M: StateMachine> Replicated<M> {
         self.applied = file.head.applied;
         self.state.group.log.since.store(0, Relaxed);
         self.answers.is_news = true;
+        let kept = self.keep_dropped();
+        if kept.is_err() {
+            return self.bear(kept);
+        }
         if self.is_on_disk && (file.has_state || continues) {
             let head = Head { installed: file.head.installed.clone(), ..self.state.sync()? };
             self.bear(self.state.group.store.save(head, None, Pace::Full))?;
@@ -242,6 +254,10 @@ impl<M: StateMachine> Replicated<M> {
         let log = &self.state.group.log;
         log.kept.fetch_add(log.since.swap(0, Relaxed), Relaxed);
         self.captured = self.applied.index.0;
+        if let Err(error) = self.keep_dropped() {
+            // The snapshot fails with this error, so the log stays.
+            return Ok((Head::default(), Some(FrozenState::new(|_| Err(error.into())))));
+        }
         if self.is_on_disk {
             return Ok((self.state.sync()?, None));
         }
@@ -295,6 +311,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             state.group.records.store(Arc::new(records));
         }
         drop(applying);
+        self.has_dropped |= dropping::take_loss();
         position.applied = self.applied;
         state.group.log.since.fetch_add(bytes, Relaxed);
         state.group.sessions.store(position.sessions.len(), Relaxed);
@@ -402,6 +419,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
 
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.keep_before_install()?;
+        let kept = self.keep_dropped();
+        self.bear(kept)?;
         let file = self.state.group.store.install(install)?;
         self.become_file(&file)
     }

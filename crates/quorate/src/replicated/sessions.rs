@@ -132,6 +132,14 @@ impl Sessions {
         self.answers.get(&index).map(|answer| Admitted::Repeated(answer)).ok_or(Error::AnswerLost)
     }
 
+    /// The kept answer to `request`, if it was applied last, and as `command`.
+    pub(crate) fn answer_to(&self, request: RequestId, command: &[u8]) -> Option<&[u8]> {
+        let session = self.open.get(&request.session)?;
+        let sum = u64::from(crc32c::crc32c(command));
+        let is_same = (session.sequence, session.sum) == (request.sequence, sum);
+        self.answers.get(&session.used_index).filter(|_| is_same).map(Vec::as_slice)
+    }
+
     /// Whether the session of `request` has applied it or a later one.
     pub(crate) fn has_reached(&self, request: RequestId) -> bool {
         self.open.get(&request.session).is_some_and(|it| it.sequence >= request.sequence)

@@ -10,12 +10,16 @@ use parking_lot::Mutex;
 use quorate_raft::GroupId;
 
 use super::library_state;
-use crate::{FatalKind, StateMachine, command::Command, snapshot::SnapshotFile};
+use crate::{BoxError, FatalKind, StateMachine, command::Command, snapshot::SnapshotFile};
+
+/// Decodes a command as a state machine would, and returns the version that it needs.
+type CommandCheck = fn(&[u8]) -> Result<u32, BoxError>;
 
 /// The versions of one replica, for its handles and its peers.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaVersions {
     declared: Mutex<Option<u32>>,
+    command_check: Mutex<Option<CommandCheck>>,
     applied: AtomicU32,
 }
 
@@ -25,8 +29,14 @@ impl ReplicaVersions {
         *self.declared.lock()
     }
 
-    pub(super) fn declare(&self, version: u32) {
-        *self.declared.lock() = Some(version);
+    /// The check of that state machine.
+    pub(crate) fn command_check(&self) -> Option<CommandCheck> {
+        *self.command_check.lock()
+    }
+
+    pub(super) fn declare<M: StateMachine>(&self, machine: &M) {
+        *self.declared.lock() = Some(machine.declared_version());
+        *self.command_check.lock() = Some(M::checked_version);
     }
 
     /// The group's version, as far as this replica has applied its log.

@@ -33,26 +33,13 @@ impl SnapshotStore {
         let replica = self.replica.get().and_then(Weak::upgrade);
         // No peer gets an initial state, and a later release of the program may have to read it.
         let host = replica.as_ref().map(|it| &it.host).filter(|_| head.applied.index.0 > 0);
-        let forms = match host {
-            Some(host) if host.command_version() < DEPLOYS_VERSION => {
-                let peers = host.admitted_peers();
-                let has_older = peers.iter().any(|(_, it)| it.command_version < DEPLOYS_VERSION);
-                if has_older { Form::RELEASED } else { Form::UNMET }
-            }
-            _ => Form::CURRENT,
-        };
+        let may_be_older = host.is_some_and(|host| host.command_version() < DEPLOYS_VERSION);
+        let forms = if may_be_older { Form::COMPACT } else { Form::ALL };
         Form::first_readable(forms, |form| {
             let write =
                 |to: &mut dyn Write| catch(|| typed.write(form, to).map_err(|it| anyhow!(it)));
             let (file, name) = draft()?.fill(self.group, head.clone(), write)?;
             self.read_back(&file, typed, form)?;
-            if forms != Form::RELEASED && form == Form::Positional {
-                tracing::warn!(
-                    group = self.group.0,
-                    "the state reads back only by the order of its fields, so do not reorder them; \
-                     a release that adds one cannot be taken back"
-                );
-            }
             Ok((file, name))
         })
     }

@@ -46,6 +46,20 @@ pub(crate) fn copy_path(
     Ok(backup_file(&dir(host), group).with_added_extension(name))
 }
 
+/// The path for a copy that has the values of dropped fields, up to the entry `last`. No operator
+/// has given them up, so the name is none of those that expire. It creates the folder.
+pub(crate) fn dropped_path(
+    host: &Host,
+    group: GroupId,
+    incarnation: u64,
+    last: EntryId,
+) -> io::Result<PathBuf> {
+    host.vfs.create_dir_all(&dir(host))?;
+    let tag = mix(mix(host.identity.cluster_id, host.identity.me.0, last.term.0), incarnation, 0);
+    let name = format!("dropped-fields.index-{}.{:08x}", last.index.0, tag >> 32);
+    Ok(backup_file(&dir(host), group).with_added_extension(name))
+}
+
 /// The path of `group-N` within a data directory.
 pub(crate) fn short_name(group: GroupId) -> PathBuf {
     backup_file(Path::new(FOLDER), group)

@@ -90,7 +90,11 @@ async fn a_command_that_cannot_be_decoded_stops_the_member_until_it_is_upgraded(
     newer.add_learner(2, cluster.address(2)).await.unwrap();
     let older = config(2).launch(counting::<First>()).unwrap();
     assert_eq!(older.propose(&First::Add).await, Ok(1));
+    assert_eq!(newer.propose(&Second::Double).await, Err(Error::UnreadableCommand(2)));
+    // A member that is down cannot object.
+    drop(older);
     assert_eq!(newer.propose(&Second::Double).await, Ok(2));
+    let older = config(2).launch(counting::<First>()).unwrap();
     older.ended().await;
     let why = older.stop().unwrap_err().to_string();
     assert!(why.contains("cannot be decoded") && why.contains("Double"), "{why}");

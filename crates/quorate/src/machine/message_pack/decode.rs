@@ -1,133 +1,58 @@
-//! The deserializer's adapter: looks ahead for the extension that counts `Some`s around a nil.
+//! The deserializer's adapter. It looks ahead for the extension that counts `Some`s around a nil,
+//! and tells the [`Input`] of each value that the type ignores.
 
-use std::{
-    cell::{Cell, RefCell},
-    fmt,
-    io::{self, Read},
-    marker::PhantomData,
+use std::{fmt, marker::PhantomData};
+
+use serde::de::{self, DeserializeSeed, Deserializer, Visitor, value::StrDeserializer};
+
+use super::{
+    FIXEXT_1, SOME_NIL,
+    input::{Input, Name, Names},
+    token::{self, Short, Token},
 };
 
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
-
-use super::{READABLE_MARK, SOME_NIL, VALUE_DEPTH_MAX};
-use crate::BoxError;
-
 const NIL: u8 = 0xc0;
-/// The marker of an extension with one byte of content.
-const FIXEXT_1: u8 = 0xd4;
-
-/// An extension or a unit struct counts as one more level.
-pub(super) const LEVELS_MAX: usize = VALUE_DEPTH_MAX + 2;
-
-/// Decodes a value of fewer than `levels` levels, which must be all of `from`.
-pub(super) fn within<T: DeserializeOwned>(
-    from: &mut dyn Read,
-    levels: usize,
-) -> Result<T, BoxError> {
-    Input::new(from).decode(levels)
-}
-
-/// The same, and returns whether every struct that is written by position has all its fields.
-pub(super) fn fills_all_fields<T: DeserializeOwned>(
-    from: &mut dyn Read,
-    levels: usize,
-) -> Result<bool, BoxError> {
-    let input = Input::new(from);
-    input.decode::<T>(levels).map(|_| !input.lacks_field.get())
-}
-
-/// Decodes a state in any form, which must be all of `from`. Also returns the number of values
-/// that its type has no field for.
-pub(super) fn state_from_read<T: DeserializeOwned>(
-    from: &mut dyn Read,
-) -> Result<(T, u64), BoxError> {
-    let mut input = Input::new(from);
-    let [marker, version] = READABLE_MARK;
-    if input.peek::<de::value::Error>(0)? == marker {
-        if input.peek::<de::value::Error>(1)? != version {
-            return Err("the state's form needs a later release of the library".into());
-        }
-        input.stream.get_mut().peeked.clear();
-        input.is_readable = true;
-    }
-    Ok((input.decode(LEVELS_MAX)?, input.ignored.get()))
-}
-
-/// The stream, which the adapter shares with the deserializer.
-struct Input<'r> {
-    stream: RefCell<Lookahead<'r>>,
-    is_readable: bool,
-    ignored: Cell<u64>,
-    lacks_field: Cell<bool>,
-}
-
-struct Lookahead<'r> {
-    from: &'r mut dyn Read,
-    peeked: Vec<u8>,
-}
 
 impl<'r> Input<'r> {
-    fn new(from: &'r mut dyn Read) -> Self {
-        let stream = RefCell::new(Lookahead { from, peeked: Vec::new() });
-        Self { stream, is_readable: false, ignored: Cell::new(0), lacks_field: Cell::new(false) }
+    pub(super) fn wrap<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
+        Adapter { inner, input: self, role: Role::Other }
     }
 
-    fn decode<T: DeserializeOwned>(&self, levels: usize) -> Result<T, BoxError> {
-        let mut deserializer = rmp_serde::Deserializer::new(self);
-        deserializer.set_max_depth(levels);
-        let value = T::deserialize(self.wrap(&mut deserializer))?;
-        if deserializer.into_inner().read(&mut [0])? > 0 {
-            return Err("more bytes follow the value".into());
+    /// Gives `visitor` the next value if it is a string, without the copy that `rmp-serde` makes.
+    /// For any other value it calls `otherwise`.
+    fn visit_text<'de, V: Visitor<'de>, E: de::Error>(
+        &self,
+        visitor: V,
+        otherwise: impl FnOnce(V) -> Result<V::Value, E>,
+    ) -> Result<V::Value, E> {
+        let mut window = self.window.borrow_mut();
+        if let Ok((Token::Text(text) | Token::Field { name: text, .. }, length)) =
+            token::next(window.unread())
+            && let Ok(text) = str::from_utf8(text)
+        {
+            let value = visitor.visit_str(text);
+            window.at += length;
+            return value;
         }
-        Ok(value)
-    }
-
-    fn wrap<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
-        Adapter { inner, input: self, is_struct: false }
-    }
-
-    fn wrap_fields<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
-        Adapter { inner, input: self, is_struct: true }
-    }
-
-    fn peek<E: de::Error>(&self, offset: usize) -> Result<u8, E> {
-        let Lookahead { from, peeked } = &mut *self.stream.borrow_mut();
-        loop {
-            if let Some(byte) = peeked.get(offset) {
-                return Ok(*byte);
-            }
-            let mut byte = [0];
-            from.read_exact(&mut byte).map_err(E::custom)?;
-            peeked.extend(byte);
-        }
+        drop(window);
+        otherwise(visitor)
     }
 
     /// Consumes the next value if it is a nil, with or without `Some`s around it.
     fn take_nil<E: de::Error>(&self) -> Result<Option<Nil<E>>, E> {
-        let somes = match self.peek::<E>(0)? {
-            NIL => 0,
-            FIXEXT_1 if self.peek::<E>(1)? == SOME_NIL => self.peek::<E>(2)?,
-            _ => return Ok(None),
-        };
-        self.stream.borrow_mut().peeked.clear();
-        Ok(Some(Nil { somes, is_readable: self.is_readable, error: PhantomData }))
+        let window = &mut *self.window.borrow_mut();
+        let found = window.peek(|bytes| match *bytes {
+            [NIL, ..] => Ok(Some((0, 1))),
+            [FIXEXT_1, SOME_NIL, somes, ..] => Ok(Some((somes, 3))),
+            [] | [FIXEXT_1] | [FIXEXT_1, SOME_NIL] => Err(Short),
+            _ => Ok(None),
+        });
+        Ok(found.map_err(E::custom)?.map(|(somes, length)| {
+            window.at += length;
+            Nil { somes, is_readable: self.is_readable, error: PhantomData }
+        }))
     }
 }
-
-impl Read for &Input<'_> {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        let Lookahead { from, peeked } = &mut *self.stream.borrow_mut();
-        if peeked.is_empty() {
-            return from.read(to);
-        }
-        let count = peeked.as_slice().read(to)?;
-        peeked.drain(..count);
-        Ok(count)
-    }
-}
-
-type Name = &'static str;
-type Names = &'static [Name];
 
 /// The deserializer of a nil inside of `Some`s.
 struct Nil<E> {
@@ -165,11 +90,39 @@ impl<'de, E: de::Error> Deserializer<'de> for Nil<E> {
 }
 
 /// Wraps a deserializer, and everything through which serde reaches a nested one.
-struct Adapter<'a, 'r, T> {
+pub(super) struct Adapter<'a, 'r, T> {
     inner: T,
     input: &'a Input<'r>,
-    /// Whether it visits or yields the fields of a struct.
-    is_struct: bool,
+    role: Role,
+}
+
+/// The kind of value that an adapter visits, or whose parts it yields.
+#[derive(Clone, Copy)]
+enum Role {
+    /// A struct with these fields, and the position of the one that is likely to come next.
+    Struct(Names, usize),
+    /// A value of a type that serde does not know yet, and so may put into its buffer.
+    Any,
+    Other,
+}
+
+/// Wraps the seed of a struct's key.
+struct Key<'a, 'r, T> {
+    seed: T,
+    input: &'a Input<'r>,
+    fields: Names,
+    next: &'a mut usize,
+}
+
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Key<'_, '_, T> {
+    type Value = T::Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
+        match self.input.take_key(self.fields, self.next).map_err(de::Error::custom)? {
+            Some(name) => self.seed.deserialize(StrDeserializer::new(name)),
+            None => self.seed.deserialize(from),
+        }
+    }
 }
 
 macro_rules! forward_leaves {
@@ -181,9 +134,9 @@ macro_rules! forward_leaves {
 }
 
 macro_rules! forward_compounds {
-    ($wrap:ident: $($method:ident($($name:ident: $type:ty),*))*) => {$(
+    ($($method:ident($($name:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* to: V) -> Result<V::Value, T::Error> {
-            self.inner.$method($($name,)* self.input.$wrap(to))
+            self.inner.$method($($name,)* self.input.wrap(to))
         }
     )*};
 }
@@ -194,28 +147,50 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
     forward_leaves! {
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
-        deserialize_f32 deserialize_f64 deserialize_bool deserialize_char deserialize_str
-        deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit
-        deserialize_identifier
+        deserialize_f32 deserialize_f64 deserialize_bool deserialize_char
+        deserialize_bytes deserialize_byte_buf deserialize_unit
     }
 
     forward_compounds! {
-        wrap: deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: Name) deserialize_tuple_struct(name: Name, len: usize)
         deserialize_enum(name: Name, variants: Names)
     }
 
-    forward_compounds! { wrap_fields: deserialize_struct(name: Name, fields: Names) }
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: Name,
+        fields: Names,
+        visitor: V,
+    ) -> Result<V::Value, T::Error> {
+        let visitor = Adapter { role: Role::Struct(fields, 0), ..self.input.wrap(visitor) };
+        self.inner.deserialize_struct(name, fields, visitor)
+    }
+
+    /// The key of a struct with a flattened field, which declares none of its names.
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        self.input.has_hidden.set(true);
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        self.input.visit_text(visitor, |visitor| self.inner.deserialize_str(visitor))
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        self.deserialize_str(visitor)
+    }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
-        match self.input.take_nil::<T::Error>()? {
+        let Self { inner, input, .. } = self;
+        input.visit_text(visitor, |visitor| match input.take_nil::<T::Error>()? {
             Some(nil) => nil.deserialize_any(visitor),
-            None => self.inner.deserialize_any(self.input.wrap(visitor)),
-        }
+            None => inner.deserialize_any(Adapter { role: Role::Any, ..input.wrap(visitor) }),
+        })
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
-        self.input.ignored.set(self.input.ignored.get() + 1);
+        self.input.ignore();
         self.inner.deserialize_ignored_any(visitor)
     }
 
@@ -269,11 +244,14 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, '_, T> {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
-        self.inner.visit_seq(Adapter { is_struct: self.is_struct, ..self.input.wrap(access) })
+        self.inner.visit_seq(Adapter { role: self.role, ..self.input.wrap(access) })
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
-        self.inner.visit_map(self.input.wrap(access))
+        if matches!(self.role, Role::Any) {
+            self.input.has_hidden.set(true);
+        }
+        self.inner.visit_map(Adapter { role: self.role, ..self.input.wrap(access) })
     }
 
     fn visit_enum<A: de::EnumAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
@@ -297,7 +275,7 @@ impl<'de, T: de::SeqAccess<'de>> de::SeqAccess<'de> for Adapter<'_, '_, T> {
         seed: S,
     ) -> Result<Option<S::Value>, T::Error> {
         let element = self.inner.next_element_seed(self.input.wrap(seed))?;
-        if element.is_none() && self.is_struct {
+        if element.is_none() && matches!(self.role, Role::Struct(..)) {
             self.input.lacks_field.set(true);
         }
         Ok(element)
@@ -315,7 +293,13 @@ impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, '_, T> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, T::Error> {
-        self.inner.next_key_seed(self.input.wrap(seed))
+        let input = self.input;
+        match &mut self.role {
+            Role::Struct(fields, next) => {
+                self.inner.next_key_seed(Key { seed, input, fields, next })
+            }
+            Role::Any | Role::Other => self.inner.next_key_seed(input.wrap(seed)),
+        }
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, T::Error> {
@@ -344,8 +328,12 @@ impl<'a, 'r, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'r
 impl<'de, T: de::VariantAccess<'de>> de::VariantAccess<'de> for Adapter<'_, '_, T> {
     type Error = T::Error;
 
-    forward_compounds! { wrap: tuple_variant(len: usize) }
-    forward_compounds! { wrap_fields: struct_variant(fields: Names) }
+    forward_compounds! { tuple_variant(len: usize) }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: Names, to: V) -> Result<V::Value, T::Error> {
+        let visitor = Adapter { role: Role::Struct(fields, 0), ..self.input.wrap(to) };
+        self.inner.struct_variant(fields, visitor)
+    }
 
     fn unit_variant(self) -> Result<(), T::Error> {
         self.inner.unit_variant()

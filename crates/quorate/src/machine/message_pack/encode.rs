@@ -1,271 +1,492 @@
-//! The serializer's adapter: counts the `Some`s around a nil and the levels of nesting, and
-//! notices skipped fields.
+//! The serializer. It marks the names of fields, counts the `Some`s around a nil, and limits the
+//! nesting. All else has the bytes that `rmp-serde` writes.
 
-use std::{
-    cell::Cell,
-    io::{self, Write},
+use std::{any::type_name, io::Write};
+
+use serde::{
+    Serialize, Serializer,
+    de::value::Error,
+    ser::{self, Error as _},
 };
 
-use serde::{Serialize, Serializer, ser};
-
-use super::{READABLE_MARK, SOME_NIL, VALUE_DEPTH_MAX};
-use crate::{
-    BoxError,
-    machine::{Form, TooDeep},
+use super::{
+    READABLE_MARK, SOME_NIL, VALUE_DEPTH_MAX,
+    token::{self, Token, mix},
 };
+use crate::{BoxError, machine::TooDeep};
 
 /// The most `Some`s and newtypes around a value, at all its levels together.
 const WRAPPERS_MAX: usize = 4 * VALUE_DEPTH_MAX;
-
-/// An encoded value.
-pub(crate) struct Encoded {
-    pub(crate) bytes: Vec<u8>,
-    /// Whether it holds [`SOME_NIL`], which earlier releases cannot decode.
-    pub(crate) has_extension: bool,
-    pub(crate) depth: usize,
-}
-
-/// Encodes by position, unless `is_named` or a field is skipped.
-pub(crate) fn to_vec(value: &impl Serialize, is_named: bool) -> Result<Encoded, BoxError> {
-    let seen = Seen { needs_names: is_named.into(), ..Seen::default() };
-    let mut bytes = Vec::new();
-    pass(&mut bytes, value, &seen)?;
-    if seen.needs_names.get() && !is_named {
-        bytes.clear();
-        pass(&mut bytes, value, &seen)?;
-    }
-    Ok(Encoded { bytes, has_extension: seen.extension.get(), depth: seen.deepest.get() })
-}
-
-/// What a pass over a value has found out. A stream cannot be taken back, so skipped fields must be
-/// known before it begins.
-pub(crate) struct Survey {
-    needs_names: bool,
-}
-
-impl Survey {
-    /// Visits `value` down to the greatest depth that is encoded, and no further.
-    pub(crate) fn of(value: &impl Serialize) -> Result<Self, BoxError> {
-        let seen = Seen::default();
-        pass(&mut io::sink(), value, &seen).map(|()| Self { needs_names: seen.needs_names.get() })
-    }
-
-    /// Writes the value, or a clone of it.
-    pub(crate) fn write(
-        &self,
-        to: &mut dyn Write,
-        value: &impl Serialize,
-        form: Form,
-    ) -> Result<(), BoxError> {
-        let is_readable = form == Form::Readable;
-        if is_readable {
-            to.write_all(&READABLE_MARK)?;
-        }
-        let needs_names = Cell::new(self.needs_names || form != Form::Positional);
-        pass(to, value, &Seen { needs_names, is_readable, ..Seen::default() })
-    }
-}
-
-fn pass<W: Write + ?Sized>(
-    to: &mut W,
-    value: &impl Serialize,
-    seen: &Seen,
-) -> Result<(), BoxError> {
-    let written = if seen.needs_names.get() {
-        rmp_serde::encode::write_named(to, &seen.wrap(value, 0))
-    } else {
-        rmp_serde::encode::write(to, &seen.wrap(value, 0))
-    };
-    if seen.deepest.get() > VALUE_DEPTH_MAX { Err(TooDeep.into()) } else { Ok(written?) }
-}
-
-/// The findings of a pass over a value.
-#[derive(Default)]
-struct Seen {
-    /// Set by a skipped field, since the next one would take its position.
-    needs_names: Cell<bool>,
-    is_readable: bool,
-    extension: Cell<bool>,
-    deepest: Cell<usize>,
-    /// The `Some`s and newtypes around the value that is being written.
-    wrappers: Cell<usize>,
-}
-
-impl Seen {
-    fn wrap<T>(&self, inner: T, depth: usize) -> Adapter<'_, T> {
-        Adapter { inner, seen: self, somes: 0, depth }
-    }
-
-    /// Runs `write` inside a `Some` or a newtype. These take no level, but do take stack.
-    fn within_wrapper<T, E: ser::Error>(
-        &self,
-        write: impl FnOnce() -> Result<T, E>,
-    ) -> Result<T, E> {
-        let outside = self.wrappers.replace(self.wrappers.get() + 1);
-        let written = if outside < WRAPPERS_MAX { write() } else { Err(self.too_deep()) };
-        self.wrappers.set(outside);
-        written
-    }
-
-    fn too_deep<E: ser::Error>(&self) -> E {
-        self.deepest.set(usize::MAX);
-        E::custom(TooDeep)
-    }
-
-    fn descend_to<E: ser::Error>(&self, depth: usize) -> Result<usize, E> {
-        self.deepest.set(self.deepest.get().max(depth));
-        if depth > VALUE_DEPTH_MAX { Err(E::custom(TooDeep)) } else { Ok(depth) }
-    }
-}
-
-/// Wraps a value, a serializer, or the serializer of a compound value.
-struct Adapter<'a, T> {
-    inner: T,
-    seen: &'a Seen,
-    /// The number of `Some`s directly around the value.
-    somes: usize,
-    /// The number of arrays and maps around it.
-    depth: usize,
-}
-
-impl<T: Serialize + ?Sized> Serialize for Adapter<'_, &T> {
-    fn serialize<S: Serializer>(&self, inner: S) -> Result<S::Ok, S::Error> {
-        self.inner.serialize(Adapter {
-            inner,
-            seen: self.seen,
-            somes: self.somes,
-            depth: self.depth,
-        })
-    }
-}
-
-/// The content of the extension, which must be serialized as bytes.
-struct Count(u8);
-
-impl Serialize for Count {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&[self.0])
-    }
-}
+/// A stream gets the bytes in pieces of about this size.
+const PIECE_BYTES: usize = 64 << 10;
+/// The first capacity of the buffer, which holds most commands.
+const FIRST_BYTES: usize = 128;
 
 type Name = &'static str;
 
-macro_rules! forward_leaves {
-    ($($method:ident($($name:ident: $type:ty),*))*) => {$(
-        fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {
-            self.inner.$method($($name),*)
+/// The way in which structs are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// As maps whose keys have the [mark](token) of a field.
+    Marked,
+    /// The same, with the text form of types such as `IpAddr`.
+    Readable,
+    /// As plain maps, which release 0.6.0 writes if a field is skipped.
+    Unmarked,
+    /// As arrays, which it writes otherwise.
+    Positional,
+}
+
+/// Writes one value.
+pub(super) struct Encoder<'w> {
+    pub(super) bytes: Vec<u8>,
+    /// Identifies each variant that was written, and each field with its place and with whether it
+    /// was skipped, empty or neither. The numbers hold only in this process.
+    pub(super) names: Vec<u64>,
+    /// Whether it has written [`SOME_NIL`], which release 0.1.4 cannot decode.
+    pub(super) has_extension: bool,
+    pub(super) has_fields: bool,
+    pub(super) has_skipped: bool,
+    layout: Layout,
+    stream: Option<&'w mut dyn Write>,
+    collects_names: bool,
+    is_too_deep: bool,
+    /// The arrays and maps around the value that is being written.
+    depth: usize,
+    /// Those of them whose header waits for their length.
+    unmeasured: usize,
+    /// The `Some`s and newtypes around it, and the `Some`s directly around it.
+    wrappers: usize,
+    somes: usize,
+    /// The range of the last field's name in `bytes`.
+    field: (usize, usize),
+    /// Identifies the field or the variant that holds the value.
+    place: u64,
+}
+
+impl<'w> Encoder<'w> {
+    pub(super) fn new(layout: Layout) -> Self {
+        let mut bytes = Vec::with_capacity(FIRST_BYTES);
+        if layout == Layout::Readable {
+            bytes.extend(READABLE_MARK);
+        }
+        Self {
+            bytes,
+            names: Vec::new(),
+            has_extension: false,
+            has_fields: false,
+            has_skipped: false,
+            layout,
+            stream: None,
+            collects_names: false,
+            is_too_deep: false,
+            depth: 0,
+            unmeasured: 0,
+            wrappers: 0,
+            somes: 0,
+            field: (0, usize::MAX),
+            place: 0,
+        }
+    }
+
+    pub(super) fn collecting_names(self) -> Self {
+        Self { collects_names: true, ..self }
+    }
+
+    pub(super) fn streaming(self, to: &'w mut dyn Write) -> Self {
+        Self { stream: Some(to), ..self }
+    }
+
+    /// Visits `value` down to the greatest depth that is encoded, and no further.
+    pub(super) fn write(mut self, value: &impl Serialize) -> Result<Self, BoxError> {
+        let written = value.serialize(&mut self).and_then(|()| self.flush());
+        if self.is_too_deep {
+            return Err(TooDeep.into());
+        }
+        written?;
+        Ok(self)
+    }
+
+    fn flush(&mut self) -> Result<(), Error> {
+        if let Some(stream) = &mut self.stream {
+            stream.write_all(&self.bytes).map_err(Error::custom)?;
+            self.bytes.clear();
+            self.field = (0, usize::MAX);
+        }
+        Ok(())
+    }
+
+    fn marks(&self) -> bool {
+        matches!(self.layout, Layout::Marked | Layout::Readable)
+    }
+
+    fn too_deep(&mut self) -> Error {
+        self.is_too_deep = true;
+        Error::custom(TooDeep)
+    }
+
+    /// Writes the content of a `Some` or a newtype. These take no level, but do take stack.
+    fn wrapped<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        if self.wrappers >= WRAPPERS_MAX {
+            return Err(self.too_deep());
+        }
+        self.wrappers += 1;
+        let written = value.serialize(&mut *self);
+        self.wrappers -= 1;
+        written
+    }
+
+    /// Gives the string from `start` on the mark of a field.
+    fn mark(&mut self, start: usize, is_set: bool) {
+        let end = self.bytes.len();
+        let string = self.bytes.get(start..).map(token::next);
+        if let Some(Ok((Token::Text(name) | Token::Field { name, .. }, _))) = string {
+            let length = name.len();
+            token::write_prefix(&mut self.bytes, length, 1 + u8::from(is_set));
+            self.bytes.extend_from_within(end - length..end);
+            self.bytes.drain(start..end);
+            self.field = (start, self.bytes.len());
+        }
+    }
+
+    fn note(&mut self, name: u64) {
+        if self.collects_names && !self.names.contains(&name) {
+            self.names.push(name);
+        }
+    }
+
+    /// Writes the name of a variant, and returns the number that identifies it.
+    fn variant(&mut self, name: Name, variant: Name) -> u64 {
+        let own = mix(id(name), id(variant));
+        self.note(mix(self.place, own));
+        token::write_text(&mut self.bytes, variant);
+        own
+    }
+
+    /// Begins an array or a map, inside the map of its `variant` if it has one.
+    fn begin<'a>(
+        &'a mut self,
+        name: Name,
+        variant: Option<Name>,
+        is_map: bool,
+        length: Option<usize>,
+    ) -> Result<Parts<'a, 'w>, Error> {
+        let levels = 1 + usize::from(variant.is_some());
+        self.depth += levels;
+        if self.depth > VALUE_DEPTH_MAX {
+            return Err(self.too_deep());
+        }
+        let outer = self.place;
+        let mut own = id(name);
+        if let Some(variant) = variant {
+            token::write_header(&mut self.bytes, true, 1);
+            own = self.variant(name, variant);
+            self.place = own;
+        }
+        match length {
+            Some(length) => token::write_header(&mut self.bytes, is_map, length),
+            None => self.unmeasured += 1,
+        }
+        // A `Some` that is the first part must not be taken for the field's own.
+        self.field = (0, usize::MAX);
+        let header_at = length.is_none().then_some(self.bytes.len());
+        let encoder = self;
+        Ok(Parts { encoder, levels, is_map, header_at, count: 0, outer, own, key: None, key_at: 0 })
+    }
+
+    fn leaf(&mut self) -> rmp_serde::Serializer<&mut Vec<u8>> {
+        rmp_serde::Serializer::new(&mut self.bytes)
+    }
+}
+
+/// Identifies a name by its address, which costs less than a hash.
+fn id(name: Name) -> u64 {
+    mix(name.as_ptr().addr() as u64, name.len() as u64)
+}
+
+/// Serde's derived code passes names and tags as `str`, and a program's strings as other types.
+fn is_name<T: ?Sized>() -> bool {
+    type_name::<T>() == type_name::<str>()
+}
+
+/// Writes the parts of an array or a map.
+pub(super) struct Parts<'a, 'w> {
+    encoder: &'a mut Encoder<'w>,
+    levels: usize,
+    is_map: bool,
+    /// The offset for the header, if the length was not given.
+    header_at: Option<usize>,
+    count: usize,
+    /// The encoder's `place` outside.
+    outer: u64,
+    /// Identifies the type and the variant.
+    own: u64,
+    /// Identifies the key of a map that was just written, if it names a field.
+    key: Option<u64>,
+    /// The offset of that key, or of the name of a struct's field.
+    key_at: usize,
+}
+
+impl Parts<'_, '_> {
+    fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.encoder.somes = 0;
+        value.serialize(&mut *self.encoder)
+    }
+
+    fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.part(value)?;
+        self.count += 1;
+        let is_due = self.encoder.bytes.len() >= PIECE_BYTES && self.encoder.unmeasured == 0;
+        if is_due { self.encoder.flush() } else { Ok(()) }
+    }
+
+    /// Writes the value of the field that `key` identifies.
+    fn value<T: Serialize + ?Sized>(&mut self, key: u64, value: &T) -> Result<(), Error> {
+        self.encoder.has_fields = true;
+        if !self.encoder.collects_names {
+            return self.element(value);
+        }
+        let place = mix(self.own, key);
+        self.encoder.place = place;
+        self.element(value)?;
+        let written = self.encoder.bytes.split_at(self.key_at).1;
+        let mut state = 0;
+        if is_name::<T>() && self.count == 1 {
+            // This is the tag of an enum, whose variants may have fields of the same names.
+            self.own = mix(self.own, token::hash(written));
+            state = self.own;
+        } else if token::is_empty(written).is_ok_and(|it| !it) {
+            state = 1;
+        }
+        self.encoder.note(mix(mix(self.outer, place), state));
+        Ok(())
+    }
+
+    fn field<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Result<(), Error> {
+        let Encoder { bytes, layout, field, .. } = &mut *self.encoder;
+        let start = bytes.len();
+        match layout {
+            Layout::Positional => {}
+            Layout::Unmarked => token::write_text(bytes, key),
+            Layout::Marked | Layout::Readable => {
+                token::write_field(bytes, key.as_bytes(), false);
+                *field = (start, bytes.len());
+            }
+        }
+        self.key_at = start;
+        self.value(id(key), value)
+    }
+
+    fn finish(self) {
+        let encoder = self.encoder;
+        encoder.depth -= self.levels;
+        encoder.place = self.outer;
+        if let Some(at) = self.header_at {
+            let mut header = Vec::new();
+            token::write_header(&mut header, self.is_map, self.count);
+            encoder.bytes.splice(at..at, header);
+            encoder.unmeasured -= 1;
+        }
+    }
+}
+
+macro_rules! leaves {
+    ($($method:ident($type:ty))*) => {$(
+        fn $method(self, value: $type) -> Result<(), Error> {
+            self.leaf().$method(value).map_err(Error::custom)
         }
     )*};
 }
 
-macro_rules! forward_compounds {
-    ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident $levels:literal)*) => {$(
-        type $compound = Adapter<'a, S::$compound>;
+impl<'a, 'w> Serializer for &'a mut Encoder<'w> {
+    type Error = Error;
+    type Ok = ();
+    type SerializeMap = Parts<'a, 'w>;
+    type SerializeSeq = Parts<'a, 'w>;
+    type SerializeStruct = Parts<'a, 'w>;
+    type SerializeStructVariant = Parts<'a, 'w>;
+    type SerializeTuple = Parts<'a, 'w>;
+    type SerializeTupleStruct = Parts<'a, 'w>;
+    type SerializeTupleVariant = Parts<'a, 'w>;
 
-        fn $method(self, $($name: $type),*) -> Result<Self::$compound, S::Error> {
-            let depth = self.seen.descend_to::<S::Error>(self.depth + $levels)?;
-            Ok(self.seen.wrap(self.inner.$method($($name),*)?, depth))
+    leaves! {
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64)
+        serialize_i128(i128) serialize_u128(u128) serialize_f32(f32) serialize_f64(f64)
+        serialize_bool(bool) serialize_char(char) serialize_bytes(&[u8]) serialize_unit_struct(Name)
+    }
+
+    fn serialize_str(self, text: &str) -> Result<(), Error> {
+        token::write_text(&mut self.bytes, text);
+        Ok(())
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        let (start, end) = self.field;
+        if end == self.bytes.len() && self.somes == 0 {
+            self.mark(start, true);
         }
-    )*};
-}
-
-impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
-    type Error = S::Error;
-    type Ok = S::Ok;
-
-    forward_leaves! {
-        serialize_i8(v: i8) serialize_i16(v: i16) serialize_i32(v: i32) serialize_i64(v: i64)
-        serialize_u8(v: u8) serialize_u16(v: u16) serialize_u32(v: u32) serialize_u64(v: u64)
-        serialize_i128(v: i128) serialize_u128(v: u128) serialize_f32(v: f32) serialize_f64(v: f64)
-        serialize_bool(v: bool) serialize_char(v: char) serialize_str(v: &str)
-        serialize_bytes(v: &[u8]) serialize_unit_struct(name: Name)
-        serialize_unit_variant(name: Name, index: u32, variant: Name)
+        self.somes += 1;
+        self.wrapped(value)
     }
 
-    forward_compounds! {
-        serialize_seq(len: Option<usize>) -> SerializeSeq 1
-        serialize_map(len: Option<usize>) -> SerializeMap 1
-        serialize_tuple(len: usize) -> SerializeTuple 1
-        serialize_struct(name: Name, len: usize) -> SerializeStruct 1
-        serialize_tuple_struct(name: Name, len: usize) -> SerializeTupleStruct 1
-        serialize_tuple_variant(name: Name, index: u32, variant: Name, len: usize)
-            -> SerializeTupleVariant 2
-        serialize_struct_variant(name: Name, index: u32, variant: Name, len: usize)
-            -> SerializeStructVariant 2
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
-        self.seen.within_wrapper(|| value.serialize(Self { somes: self.somes + 1, ..self }))
-    }
-
-    fn serialize_none(self) -> Result<S::Ok, S::Error> {
+    fn serialize_none(self) -> Result<(), Error> {
         self.serialize_unit()
     }
 
-    fn serialize_unit(self) -> Result<S::Ok, S::Error> {
+    fn serialize_unit(self) -> Result<(), Error> {
         if self.somes == 0 {
-            return self.inner.serialize_unit();
+            return self.leaf().serialize_unit().map_err(Error::custom);
         }
-        self.seen.extension.set(true);
-        let too_deep = |_| self.seen.too_deep::<S::Error>();
-        let content = (SOME_NIL.cast_signed(), Count(self.somes.try_into().map_err(too_deep)?));
-        self.inner.serialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, &content)
+        self.has_extension = true;
+        let somes = u8::try_from(self.somes).map_err(|_| self.too_deep())?;
+        self.bytes.extend([super::FIXEXT_1, SOME_NIL, somes]);
+        Ok(())
+    }
+
+    fn serialize_unit_variant(self, name: Name, _: u32, variant: Name) -> Result<(), Error> {
+        self.variant(name, variant);
+        Ok(())
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
         self,
         name: Name,
         value: &T,
-    ) -> Result<S::Ok, S::Error> {
-        let value = Adapter { inner: value, seen: self.seen, somes: self.somes, depth: self.depth };
-        self.seen.within_wrapper(|| self.inner.serialize_newtype_struct(name, &value))
+    ) -> Result<(), Error> {
+        if name == rmp_serde::MSGPACK_EXT_STRUCT_NAME {
+            return self.leaf().serialize_newtype_struct(name, value).map_err(Error::custom);
+        }
+        self.wrapped(value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
         name: Name,
-        index: u32,
+        _: u32,
         variant: Name,
         value: &T,
-    ) -> Result<S::Ok, S::Error> {
-        let depth = self.seen.descend_to::<S::Error>(self.depth + 1)?;
-        self.inner.serialize_newtype_variant(name, index, variant, &self.seen.wrap(value, depth))
+    ) -> Result<(), Error> {
+        let mut parts = self.begin(name, None, true, Some(1))?;
+        parts.encoder.place = parts.encoder.variant(name, variant);
+        parts.part(value).map(|()| parts.finish())
+    }
+
+    fn serialize_seq(self, length: Option<usize>) -> Result<Parts<'a, 'w>, Error> {
+        self.begin("", None, false, length)
+    }
+
+    fn serialize_map(self, length: Option<usize>) -> Result<Parts<'a, 'w>, Error> {
+        self.begin("", None, true, length)
+    }
+
+    fn serialize_tuple(self, length: usize) -> Result<Parts<'a, 'w>, Error> {
+        self.begin("", None, false, Some(length))
+    }
+
+    fn serialize_tuple_struct(self, name: Name, length: usize) -> Result<Parts<'a, 'w>, Error> {
+        self.begin(name, None, false, Some(length))
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        name: Name,
+        _: u32,
+        variant: Name,
+        length: usize,
+    ) -> Result<Parts<'a, 'w>, Error> {
+        self.begin(name, Some(variant), false, Some(length))
+    }
+
+    fn serialize_struct(self, name: Name, length: usize) -> Result<Parts<'a, 'w>, Error> {
+        self.begin(name, None, self.layout != Layout::Positional, Some(length))
+    }
+
+    fn serialize_struct_variant(
+        self,
+        name: Name,
+        _: u32,
+        variant: Name,
+        length: usize,
+    ) -> Result<Parts<'a, 'w>, Error> {
+        self.begin(name, Some(variant), self.layout != Layout::Positional, Some(length))
     }
 
     fn is_human_readable(&self) -> bool {
-        self.seen.is_readable
+        self.layout == Layout::Readable
     }
 }
 
-macro_rules! compound {
-    ($compound:ident: $($method:ident($($key:ident)?)),* $(; $skip:ident)?) => {
-        impl<S: ser::$compound> ser::$compound for Adapter<'_, S> {
-            type Error = S::Error;
-            type Ok = S::Ok;
+macro_rules! compounds {
+    ($($compound:ident::$method:ident { $($body:tt)* })*) => {$(
+        impl ser::$compound for Parts<'_, '_> {
+            type Error = Error;
+            type Ok = ();
 
-            $(fn $method<T>(&mut self, $($key: Name,)? value: &T) -> Result<(), S::Error>
-            where
-                T: Serialize + ?Sized,
-            {
-                self.inner.$method($($key,)? &self.seen.wrap(value, self.depth))
-            })*
+            compounds!(@$method $($body)*);
 
-            $(fn $skip(&mut self, _: Name) -> Result<(), S::Error> {
-                self.seen.needs_names.set(true);
+            fn end(self) -> Result<(), Error> {
+                self.finish();
                 Ok(())
-            })?
-
-            fn end(self) -> Result<S::Ok, S::Error> {
-                self.inner.end()
             }
+        }
+    )*};
+    (@$method:ident elements) => {
+        fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+            self.element(value)
+        }
+    };
+    (@$method:ident fields) => {
+        fn $method<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Result<(), Error> {
+            self.field(key, value)
+        }
+
+        fn skip_field(&mut self, key: Name) -> Result<(), Error> {
+            self.encoder.has_skipped = true;
+            self.encoder.note(mix(mix(self.outer, mix(self.own, id(key))), 2));
+            Ok(())
         }
     };
 }
 
-compound!(SerializeSeq: serialize_element());
-compound!(SerializeTuple: serialize_element());
-compound!(SerializeTupleStruct: serialize_field());
-compound!(SerializeTupleVariant: serialize_field());
-compound!(SerializeMap: serialize_key(), serialize_value());
-compound!(SerializeStruct: serialize_field(key); skip_field);
-compound!(SerializeStructVariant: serialize_field(key); skip_field);
+compounds! {
+    SerializeSeq::serialize_element { elements }
+    SerializeTuple::serialize_element { elements }
+    SerializeTupleStruct::serialize_field { elements }
+    SerializeTupleVariant::serialize_field { elements }
+    SerializeStruct::serialize_field { fields }
+    SerializeStructVariant::serialize_field { fields }
+}
+
+/// A struct with a flattened field is a map of unknown length.
+impl ser::SerializeMap for Parts<'_, '_> {
+    type Error = Error;
+    type Ok = ();
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        let start = self.encoder.bytes.len();
+        self.part(key)?;
+        self.key = None;
+        // No flush moves these keys: one is a single string, and the other's header waits.
+        if self.encoder.marks() && (is_name::<T>() || self.header_at.is_some()) {
+            // The key of a flattened map is data, so it counts whatever its value is.
+            self.encoder.mark(start, !is_name::<T>());
+            let name = self.encoder.bytes.split_at(start).1;
+            self.key_at = start;
+            self.key = Some(if is_name::<T>() { token::hash(name) } else { 0 });
+        }
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        match self.key {
+            Some(key) => self.value(key, value),
+            None => self.element(value),
+        }
+    }
+
+    fn end(self) -> Result<(), Error> {
+        self.finish();
+        Ok(())
+    }
+}

@@ -216,7 +216,7 @@ fn imported_data_is_served_or_copied_whatever_fails() {
 }
 
 #[test]
-fn state_is_written_by_position_only_for_a_peer_that_is_known_to_be_older() {
+fn state_has_names_even_beside_an_older_peer() {
     #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
     struct Typed {
         field: u8,
@@ -238,7 +238,7 @@ fn state_is_written_by_position_only_for_a_peer_that_is_known_to_be_older() {
     });
     let process = Arc::clone(cluster.member(1).process());
     let second = cluster.member(2).process().host.peer_info();
-    for (command_version, is_named) in [(DEPLOYS_VERSION, true), (DEPLOYS_VERSION - 1, false)] {
+    for command_version in [DEPLOYS_VERSION, DEPLOYS_VERSION - 1] {
         process.host.admits(NodeId(2), PeerInfo { command_version, ..second });
         let head = Head { applied: EntryId { term: Term(1), index: Index(1) }, ..Head::default() };
         let state = Typed::default().snapshot().unwrap();
@@ -246,7 +246,7 @@ fn state_is_written_by_position_only_for_a_peer_that_is_known_to_be_older() {
         let file = set_aside::open(&process.host, "data/file".as_ref()).unwrap();
         let mut bytes = Vec::new();
         file.read_state(|from| Ok(from.read_to_end(&mut bytes).map(drop)?)).unwrap();
-        assert_eq!(bytes.windows(5).any(|it| it == b"field"), is_named);
+        assert!(bytes.windows(5).any(|it| it == b"field"));
     }
 }
 

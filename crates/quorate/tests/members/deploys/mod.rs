@@ -1,7 +1,9 @@
 //! Versions of state machines.
 
+mod fields;
 #[allow(unreachable_pub, reason = "the guide shows it")]
 mod first;
+mod pairs;
 mod processes;
 #[allow(unreachable_pub, reason = "the guide shows it")]
 mod second;

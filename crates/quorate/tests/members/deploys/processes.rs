@@ -2,6 +2,7 @@
 
 use std::{
     env,
+    ffi::OsString,
     io::{self, BufRead, BufReader, Write},
     net::{TcpListener, TcpStream},
     process::{Child, Command, Stdio},
@@ -18,6 +19,9 @@ use super::{first, second, *};
 /// The test runs its own program again with this variable, which makes that a member.
 const MEMBER: &str = "QUORATE_TEST_MEMBER";
 const TEST: &str = "deploys::processes::three_processes_roll_forward_and_back_under_load";
+/// This variable names the program of these tests as an earlier release of the library built it.
+/// The members then also roll between that library and this one.
+const EARLIER_LIBRARY: &str = "QUORATE_EARLIER_TESTS";
 /// The deposits between two steps, which are more than a log keeps behind a snapshot.
 const DEPOSITS: u64 = 12;
 
@@ -136,9 +140,11 @@ impl Setup {
         replica.stop().unwrap();
     }
 
-    fn spawn(&self, id: u64, release: Release) -> Process {
+    /// Starts a member, in this program unless `program` names another.
+    fn spawn(&self, id: u64, release: Release, program: Option<&OsString>) -> Process {
         let setup = serde_json::to_string(&Self { id, release, ..self.clone() }).unwrap();
-        let mut command = Command::new(env::current_exe().unwrap());
+        let mut command =
+            Command::new(program.map_or_else(|| env::current_exe().unwrap(), Into::into));
         command.args(["--exact", TEST, "--nocapture"]).env(MEMBER, setup);
         Process(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
     }
@@ -220,7 +226,12 @@ fn three_processes_roll_forward_and_back_under_load() {
     let addresses = (1..=3).map(|id| cluster.address(id)).collect();
     let root = cluster.root.path().to_owned();
     let setup = &Setup { root, addresses, id: 0, release: Release::First };
-    let mut processes = [1, 2, 3].map(|id| setup.spawn(id, Release::First));
+    let earlier = env::var_os(EARLIER_LIBRARY);
+    let mut processes = [1, 2, 3].map(|id| setup.spawn(id, Release::First, earlier.as_ref()));
+    let libraries = earlier.iter().flat_map(|earlier| [None, Some(earlier), None]);
+    let rolls = libraries.map(|program| (Release::First, program));
+    let rolls =
+        rolls.chain([Release::Second, Release::First, Release::Second].map(|it| (it, None)));
     let is_over = &AtomicBool::new(false);
     let total = &AtomicU64::new(0);
     let await_deposits = || {
@@ -233,7 +244,7 @@ fn three_processes_roll_forward_and_back_under_load() {
             scope.spawn(move || setup.deposit_until(account, is_over, total));
         }
         await_deposits();
-        for release in [Release::Second, Release::First, Release::Second] {
+        for (release, program) in rolls {
             for (id, process) in (1..).zip(&mut processes) {
                 assert!(matches!(setup.ask(&[id], &Request::Totals), Reply::Totals(_, 0)));
                 if matches!(release, Release::Second) {
@@ -244,7 +255,7 @@ fn three_processes_roll_forward_and_back_under_load() {
                 for other in (1..=3).filter(|other| *other != id) {
                     setup.ask(&[other], &Request::Snapshot);
                 }
-                *process = setup.spawn(id, release);
+                *process = setup.spawn(id, release, program);
                 wait_until("the member gets a snapshot", || {
                     setup.ask(&[id], &Request::Snapshot) != Reply::Installed(0)
                 });

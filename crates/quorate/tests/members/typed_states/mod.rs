@@ -212,7 +212,7 @@ async fn fields_have_names_although_a_founder_is_missing_and_can_be_reordered() 
     let mut members = vec![start(1), start(2)];
     members[0].propose(&100).await.unwrap();
     members[0].take_snapshot().await.unwrap();
-    assert!(written(&cluster).starts_with(b"\x82\xa8deposits"));
+    assert!(written(&cluster).starts_with(b"\x82\xd9\x08deposits"));
     members.push(start(3));
     members[2].read(|_| ()).await.unwrap();
     let deposits = members[0].read(|it| it.deposits).await.unwrap();
@@ -239,32 +239,12 @@ struct Misnamed {
 machine!(Misnamed, |state, number| state.sum += number);
 
 #[tokio::test]
-async fn state_that_reads_back_only_by_position_still_gets_snapshots() {
+async fn field_gets_the_name_under_which_it_is_read() {
     let cluster = Cluster::new(28715, 1);
     let member = cluster.config(1).launch(Misnamed::default()).unwrap();
     member.propose(&5).await.unwrap();
     member.take_snapshot().await.unwrap();
-    assert!(written(&cluster).starts_with(&[0x91, 5]));
-}
-
-/// Reads back by position with its fields shifted.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Cached {
-    #[serde(skip_serializing)]
-    _cache: u64,
-    sum: u64,
-}
-
-machine!(Cached, |state, number| state.sum += number);
-
-#[tokio::test]
-async fn positions_are_read_back_too_while_a_member_may_be_older() {
-    let cluster = Cluster::new(28716, 3);
-    let members = [1, 2].map(|id| cluster.config(id).launch(Cached::default()).unwrap());
-    members[0].propose(&5).await.unwrap();
-    members[0].take_snapshot().await.unwrap();
-    assert!(written(&cluster).starts_with(b"\x81\xa3sum\x05"));
+    assert!(written(&cluster).starts_with(b"\x81\xd9\x03sum\x05"));
 }
 
 /// Its read-back waits for [`GATE`].

@@ -1,0 +1,302 @@
+//! The bytes of one value while it is decoded, and the verdict on the fields that it lacks.
+
+use std::{
+    borrow::Cow,
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    io::{self, Read},
+};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    READABLE_MARK, VALUE_DEPTH_MAX,
+    encode::{Encoder, Layout},
+    tally::Tally,
+    token::{self, Short, Token},
+};
+use crate::{BoxError, machine::dropping};
+
+/// An extension or a unit struct counts as one more level.
+pub(super) const LEVELS_MAX: usize = VALUE_DEPTH_MAX + 2;
+/// The bytes that are taken from a stream at a time.
+const PIECE_BYTES: u64 = 64 << 10;
+
+pub(super) type Name = &'static str;
+pub(super) type Names = &'static [Name];
+
+/// The error of a value that would be dropped.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the field `{0}` has a value, and this program does not read it: run the release that wrote \
+     it, keep the name with `#[serde(rename = \"{0}\")]`, or list it in `Machine::DROPPED_FIELDS`"
+)]
+struct UnknownField(String);
+
+/// The source, which the adapter shares with the deserializer.
+pub(super) struct Input<'r> {
+    pub(super) window: RefCell<Window<'r>>,
+    pub(super) is_readable: bool,
+    /// Whether a struct that is written by position has ended before its last field.
+    pub(super) lacks_field: Cell<bool>,
+    /// Whether a struct has met a name that it does not declare, with or without a value.
+    pub(super) has_unknown: Cell<bool>,
+    /// Whether a type may have discarded a field out of the adapter's sight.
+    pub(super) has_hidden: Cell<bool>,
+    /// Whether such a value has other bytes when it is written again.
+    pub(super) has_other_bytes: bool,
+    /// The last key of a struct, if the struct does not declare it.
+    undeclared: Cell<Option<Undeclared>>,
+    /// The marked fields whose values were ignored.
+    ignored: RefCell<BTreeSet<Vec<u8>>>,
+    /// If names are being translated: the bytes so far, and the offset up to which they reach.
+    translated: Option<RefCell<(Vec<u8>, usize)>>,
+}
+
+/// A field that its struct does not declare.
+enum Undeclared {
+    /// It is empty, or the program lists it.
+    Droppable,
+    Marked(Vec<u8>),
+    /// An earlier release wrote it.
+    Unmarked,
+}
+
+/// A slice, or the present part of a stream.
+pub(super) struct Window<'r> {
+    bytes: Cow<'r, [u8]>,
+    pub(super) at: usize,
+    /// A stream cannot be read twice, so it is counted as it passes.
+    stream: Option<(&'r mut dyn Read, Box<Tally>)>,
+}
+
+impl Window<'_> {
+    #[inline]
+    pub(super) fn unread(&self) -> &[u8] {
+        self.bytes.get(self.at..).unwrap_or_default()
+    }
+
+    /// Takes more bytes from the stream, and returns whether there were any.
+    #[cold]
+    fn extend(&mut self) -> io::Result<bool> {
+        let Some((from, tally)) = &mut self.stream else { return Ok(false) };
+        let bytes = self.bytes.to_mut();
+        bytes.drain(..std::mem::take(&mut self.at));
+        let before = bytes.len();
+        from.take(PIECE_BYTES).read_to_end(bytes)?;
+        tally.feed(bytes.split_at(before).1);
+        Ok(bytes.len() > before)
+    }
+
+    /// Calls `look` with ever more of the unread bytes, until they are enough for it.
+    #[inline]
+    pub(super) fn peek<T>(&mut self, look: impl Fn(&[u8]) -> Result<T, Short>) -> io::Result<T> {
+        loop {
+            match look(self.unread()) {
+                Ok(found) => return Ok(found),
+                Err(Short) if self.extend()? => {}
+                Err(Short) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            }
+        }
+    }
+}
+
+impl<'r> Input<'r> {
+    pub(super) fn of(bytes: &'r [u8]) -> Self {
+        Self::new(Window { bytes: bytes.into(), at: 0, stream: None })
+    }
+
+    pub(super) fn streaming(from: &'r mut dyn Read) -> Self {
+        Self::new(Window {
+            bytes: Vec::new().into(),
+            at: 0,
+            stream: Some((from, Tally::new().into())),
+        })
+    }
+
+    fn new(window: Window<'r>) -> Self {
+        Self {
+            window: window.into(),
+            is_readable: false,
+            lacks_field: false.into(),
+            has_unknown: false.into(),
+            has_hidden: false.into(),
+            has_other_bytes: false,
+            undeclared: None.into(),
+            ignored: RefCell::default(),
+            translated: None,
+        }
+    }
+
+    /// Decodes a value of fewer than `levels` levels, which must be all of the input.
+    ///
+    /// # Errors
+    /// Also if a value would be dropped, unless an earlier release wrote it.
+    pub(super) fn decode<T: Serialize + DeserializeOwned>(
+        &mut self,
+        levels: usize,
+    ) -> Result<T, BoxError> {
+        let value = self.decode_unchecked(levels)?;
+        if self.has_hidden.get() || !self.ignored.get_mut().is_empty() {
+            self.check(&value)?;
+        }
+        Ok(value)
+    }
+
+    fn decode_unchecked<T: DeserializeOwned>(&mut self, levels: usize) -> Result<T, BoxError> {
+        let [marker, version] = READABLE_MARK;
+        let window = self.window.get_mut();
+        if window.peek(|bytes| bytes.first().copied().ok_or(Short))? == marker {
+            if window.peek(|bytes| bytes.get(1).copied().ok_or(Short))? != version {
+                return Err("the state's form needs a later release of the library".into());
+            }
+            window.at = READABLE_MARK.len();
+            self.is_readable = true;
+        }
+        let mut deserializer = rmp_serde::Deserializer::new(&*self);
+        deserializer.set_max_depth(levels);
+        let value = T::deserialize(self.wrap(&mut deserializer))?;
+        if deserializer.into_inner().read(&mut [0])? > 0 {
+            return Err("more bytes follow the value".into());
+        }
+        Ok(value)
+    }
+
+    /// Returns `bytes` with the names under which `T` reads its fields, where it writes others.
+    /// They are a guess, so the caller must read the result back and compare it.
+    pub(super) fn translate<T: DeserializeOwned>(bytes: &'r [u8]) -> Result<Vec<u8>, BoxError> {
+        let mut input = Self { translated: Some(RefCell::default()), ..Self::of(bytes) };
+        input.decode_unchecked::<T>(LEVELS_MAX)?;
+        let (mut translated, end) = input.translated.unwrap_or_default().into_inner();
+        translated.extend(bytes.split_at(end).1);
+        Ok(translated)
+    }
+
+    /// Looks at the next key of a struct that declares `fields`. If it is the marked name of one,
+    /// this consumes it and returns that name. `next` is the field after the previous key's.
+    #[inline]
+    pub(super) fn take_key(&self, fields: Names, next: &mut usize) -> io::Result<Option<Name>> {
+        let window = &mut *self.window.borrow_mut();
+        let hint = *next;
+        let (position, mark, length) = window.peek(|bytes| {
+            let (token, length) = token::next(bytes)?;
+            let (name, mark) = match token {
+                Token::Field { name, is_set } => (name, Some(is_set)),
+                Token::Text(name) => (name, None),
+                Token::Scalar { .. } | Token::Array(_) | Token::Map(_) => (&[0xff][..], None),
+            };
+            let is_at = |at: &usize| fields.get(*at).is_some_and(|it| it.as_bytes() == name);
+            Ok(((hint..fields.len()).chain(0..hint).find(is_at), mark, length))
+        })?;
+        self.undeclared.set(None);
+        let Some(position) = position.or_else(|| self.guess(window, fields, hint)) else {
+            return self.note_undeclared(window).map(|()| None);
+        };
+        *next = position + 1;
+        window.at += mark.map_or(0, |_| length);
+        Ok(mark.and(fields.get(position).copied()))
+    }
+
+    /// While names are translated, chooses the field for the next key: one that differs only in
+    /// case and separators, as with `rename_all`, or else the one at `next`.
+    #[cold]
+    fn guess(&self, window: &Window<'_>, fields: Names, next: usize) -> Option<usize> {
+        let (translated, end) = &mut *self.translated.as_ref()?.borrow_mut();
+        let (Token::Field { name, is_set }, length) = token::next(window.unread()).ok()? else {
+            return None;
+        };
+        let letters = |name: &[u8]| {
+            let letters = name.iter().filter(|it| !b"_-".contains(it));
+            letters.map(u8::to_ascii_lowercase).collect::<Vec<_>>()
+        };
+        let similar = fields.iter().position(|it| letters(it.as_bytes()) == letters(name));
+        let position = similar.unwrap_or(next);
+        let field = fields.get(position)?;
+        translated.extend(window.bytes.get(*end..window.at)?);
+        token::write_field(translated, field.as_bytes(), is_set);
+        *end = window.at + length;
+        Some(position)
+    }
+
+    #[cold]
+    fn note_undeclared(&self, window: &mut Window<'_>) -> io::Result<()> {
+        self.has_unknown.set(true);
+        let undeclared = window.peek(|bytes| {
+            Ok(match token::next(bytes)? {
+                (Token::Field { name, .. }, _)
+                    if !dropping::is_listed(name) && !token::is_empty(bytes)? =>
+                {
+                    Undeclared::Marked(name.to_vec())
+                }
+                (Token::Field { .. }, _) => Undeclared::Droppable,
+                (_, length) if token::is_empty(bytes.split_at(length).1)? => Undeclared::Droppable,
+                _ => Undeclared::Unmarked,
+            })
+        })?;
+        self.undeclared.set(Some(undeclared));
+        Ok(())
+    }
+
+    /// Notes that the next value is ignored.
+    pub(super) fn ignore(&self) {
+        match self.undeclared.take() {
+            None => self.has_hidden.set(true),
+            Some(Undeclared::Droppable) => {}
+            Some(Undeclared::Marked(name)) => _ = self.ignored.borrow_mut().insert(name),
+            Some(Undeclared::Unmarked) => dropping::note_loss(),
+        }
+    }
+
+    /// Checks that `value`, written again, has all the values of the input.
+    fn check(&mut self, value: &impl Serialize) -> Result<(), BoxError> {
+        let encoder =
+            Encoder::new(if self.is_readable { Layout::Readable } else { Layout::Marked });
+        let window = self.window.get_mut();
+        let (read, again) = if let Some((_, read)) = window.stream.take() {
+            let mut again = Tally::new();
+            let written = encoder.streaming(&mut again).write(value).map(drop);
+            (*read, written.map(|()| again))
+        } else {
+            let written = encoder.write(value).map(|it| it.bytes);
+            if written.as_ref().is_ok_and(|it| *it == *window.bytes) {
+                return Ok(());
+            }
+            self.has_other_bytes = true;
+            (Tally::of(&window.bytes), written.map(|it| Tally::of(&it)))
+        };
+        if !read.has_marks {
+            if again.ok().is_none_or(|again| read.has_lost_string(&again)) {
+                dropping::note_loss();
+            }
+            return Ok(());
+        }
+        let again = again?;
+        let mut ignored = self.ignored.get_mut().iter().map(Vec::as_slice);
+        match ignored.find(|it| !read.has_again(&again, it)).or_else(|| read.lost_field(&again)) {
+            Some(name) => Err(UnknownField(String::from_utf8_lossy(name).into()).into()),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Read for &Input<'_> {
+    #[inline]
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        let window = &mut *self.window.borrow_mut();
+        if window.unread().is_empty() {
+            window.extend()?;
+        }
+        let count = window.unread().read(to)?;
+        window.at += count;
+        Ok(count)
+    }
+
+    #[inline]
+    fn read_exact(&mut self, to: &mut [u8]) -> io::Result<()> {
+        let window = &mut *self.window.borrow_mut();
+        window.peek(|bytes| bytes.get(..to.len()).map(drop).ok_or(Short))?;
+        to.copy_from_slice(window.unread().split_at(to.len()).0);
+        window.at += to.len();
+        Ok(())
+    }
+}
