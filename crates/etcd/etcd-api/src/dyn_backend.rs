@@ -21,8 +21,8 @@ use quorate_rpc::metrics::MetricsPage;
 use crate::{
     Division,
     backend::{
-        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, Replication, ServerError,
-        SnapshotStream, Status,
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, PeerView, Replication,
+        ServerError, SnapshotStream, Status,
     },
     bugs::HandlerBug,
     open_views::OpenViews,
@@ -96,6 +96,7 @@ dyn_backend! {
     async fn confirm(caller: Option<&'a Caller>, privilege: Privilege) -> Result<(), ServerError>;
     async fn propose(command: &'a Command, admit: Admit<'a>) -> Result<Reply, ServerError>;
     async fn read_barrier() -> Result<(), ServerError>;
+    async fn consult_peer() -> Result<Option<PeerView>, ServerError>;
     async fn raft() -> Result<RaftResponse, ServerError>;
     async fn replication() -> Option<Replication>;
     async fn raft_of_witness(id: u64) -> Result<RaftResponse, ServerError>;

@@ -42,6 +42,7 @@ fn tag_of(error: &ServerError) -> Option<CauseTag> {
         ServerError::TimeUnknown(_) => CauseTag::TimeUnknown,
         ServerError::TooManyLeases
         | ServerError::TooManyAlarms
+        | ServerError::UsersBeyondMemory(_)
         | ServerError::Request(RequestError::Auth(AuthError::Full)) => CauseTag::LimitReached,
         _ => return None,
     })
@@ -91,6 +92,7 @@ fn untagged_status(error: &ServerError) -> Status {
         | ServerError::ReadsTooMuch(_)
         | ServerError::ReadTooLarge(_)
         | ServerError::BeyondMemory(_)
+        | ServerError::UsersBeyondMemory(_)
         | ServerError::MemoryTaken
         | ServerError::TooManyAlarms
         | ServerError::TooManyLeases => {

@@ -230,7 +230,7 @@ impl Method {
     }
 
     /// Whether a member that cannot serve sends it to the others. Probes and the operator's calls
-    /// are about the member that they reach.
+    /// are about the member that they reach, unless they change the cluster.
     pub fn is_redirected(self) -> bool {
         matches!(
             self.names().0,
@@ -240,6 +240,34 @@ impl Method {
                 | "etcdserverpb.Auth"
                 | "v3lockpb.Lock"
                 | "v3electionpb.Election"
+        ) || matches!(
+            self,
+            Self::Alarm
+                | Self::MemberAdd
+                | Self::MemberRemove
+                | Self::MemberUpdate
+                | Self::MemberPromote
+        )
+    }
+
+    /// Whether it is a call of the operator that needs no keys of the cluster from this member. So
+    /// one that has paused since its start answers it, once a peer has confirmed its users.
+    pub fn serves_paused_member(self) -> bool {
+        matches!(
+            self,
+            Self::Status
+                | Self::Alarm
+                | Self::MemberList
+                | Self::Snapshot
+                | Self::Defragment
+                | Self::Hash
+                | Self::HashKv
+                | Self::Authenticate
+                | Self::AuthStatus
+                | Self::UserGet
+                | Self::UserList
+                | Self::RoleGet
+                | Self::RoleList
         )
     }
 

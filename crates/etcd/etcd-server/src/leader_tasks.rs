@@ -156,6 +156,7 @@ impl LeaderTasks {
         self.shared.old_copy.tick(&*self.shared);
         room::tick(&self.shared);
         crate::redirect::tick(&self.shared);
+        crate::peer_calls::consultation::tick(&self.shared);
         self.damage_watch.tick(&self.shared);
         // Such a state knows neither users nor settings, so nothing may be decided by it.
         if self.shared.state.reader.load().is_incomplete() {

@@ -140,14 +140,16 @@ fn observe_lag(shared: &Shared, facts: &mut RedirectFacts, now: Mono) -> bool {
 pub(crate) fn take_reply(shared: &Shared, from: NodeId, body: Bytes) {
     let Some(Answer::Inspected(encoded)) = Answer::decode(body) else { return };
     // Releases up to 0.6.0 tell only whether they know a leader.
-    let serves = !from.is_witness()
-        && RaftResponse::decode(&*encoded).is_ok_and(|it| it.leader != 0)
-        && Capabilities::decode(encoded).is_ok_and(|it| !it.cannot_serve);
+    let has_leader = RaftResponse::decode(&*encoded).is_ok_and(|it| it.leader != 0);
+    let serves = |peer: &Capabilities| !from.is_witness() && has_leader && !peer.cannot_serve;
+    let serving = Capabilities::decode(encoded).ok().filter(serves);
     let mut facts = shared.redirect.facts.lock();
     let now = shared.host.clock.now();
     facts.answered_at.insert(from, now);
-    if serves {
+    facts.consultable.take_if(|it| *it == from);
+    if let Some(peer) = serving {
         facts.peer_served_at = Some(now);
+        facts.consultable = peer.is_consultable.then_some(from).or(facts.consultable);
     }
 }
 

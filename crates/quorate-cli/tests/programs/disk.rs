@@ -63,6 +63,12 @@ fn one_full_member_of_three_pauses_and_catches_up_after_a_restart() {
     // Its other endpoint has no listener.
     let alone = ctl(&format!("{full},127.0.0.1:{}", free_ports()), &["put", "refused", "value"]);
     assert!(alone.unwrap_err().contains("its disk is full"));
+    // The operator's calls work there, although it has served no client since its start.
+    assert_eq!(ctl_at_last(&full, &["member", "list"]).lines().count(), 3);
+    assert_eq!(ctl_at_last(&full, &["alarm", "list"]).trim(), "");
+    let backup = home.path().join("backup.db");
+    ctl_at_last(&full, &["snapshot", "save", backup.to_str().unwrap()]);
+    assert!(String::from_utf8_lossy(&std::fs::read(backup).unwrap()).contains("meanwhile"));
     c.end(Signal::KILL);
 
     let _c = start(members[2], 1);

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// A part of a message up to this size is never refused for what other holders keep.
-const SMALL_MESSAGE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const SMALL_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// Limits that hold for all services together. Each is listed in `docs/limits.tsv`.
 #[derive(Clone, Copy, Debug)]
@@ -195,6 +195,16 @@ impl ClientTransport {
     /// The budget for requests that have arrived in part, in bytes.
     pub fn partial_bytes(&self) -> &FairSemaphore {
         &self.partial_bytes
+    }
+
+    /// Counts and returns the refusal of a request for which the pool has no room.
+    #[cold]
+    pub(crate) fn lacks_memory(&self) -> tonic::Status {
+        self.metrics.hit("connection_bytes");
+        tonic::Status::resource_exhausted(
+            "clients hold all that the server's memory limit leaves for them: try again, make \
+             fewer calls at once, or give the server more memory",
+        )
     }
 
     /// A permit to keep `bytes` of a message of `whole_bytes`.

@@ -76,6 +76,8 @@ pub struct Limits {
     /// Bytes of all watchers and their streams. Beyond them a watcher is refused, unless it is
     /// the first of its connection, or in a divided cluster of its principal.
     pub watcher_bytes_max: u64,
+    /// Bytes of the users and roles; this member proposes no more.
+    pub auth_bytes_max: usize,
     /// Leases of the cluster; this member proposes no more.
     pub leases_max: usize,
     /// Live leases that were granted over one connection.
@@ -186,6 +188,7 @@ impl Default for Limits {
             client_bytes_max: transport.client_bytes_max,
             pool_bytes: transport.pool_bytes,
             watcher_bytes_max: transport.client_bytes_max as u64 / 8 * 5,
+            auth_bytes_max: quorate_etcd_kv::auth::AUTH_BYTES_MAX,
             leases_max: 4 << 20,
             leases_of_client_max: 1 << 20,
             txn_depth_max: TXN_DEPTH_MAX,

@@ -85,6 +85,12 @@ pub enum ServerError {
          for one: ask for fewer keys, or give the member more memory"
     )]
     BeyondMemory(usize),
+    /// Users and roles would take more than this many bytes; nothing was done.
+    #[error(
+        "users and roles would take more than {0} bytes, which is what the member's memory limit \
+         leaves for them: delete some, or give the members more memory"
+    )]
+    UsersBeyondMemory(usize),
     /// Other clients have kept the memory that a response needs; nothing was done.
     #[error(
         "other clients hold the memory that the member's memory limit leaves for responses: try \

@@ -6,6 +6,7 @@
 //! for [`Backend::read_barrier`] and then reads [`Backend::reader`]; a serializable one reads at
 //! once. Watches follow [`Watches`].
 
+mod consultation;
 mod error;
 pub mod layers;
 
@@ -22,6 +23,7 @@ use quorate_etcd_proto::{
 };
 use quorate_rpc::admission::Permit;
 
+pub use self::consultation::{FetchedPage, PageSource, PeerView, SnapshotPage};
 pub use self::error::{MembersError, ServerError};
 use crate::{
     Division, clock::rate_clock_ns, open_views::OpenViews, trace::SpanParent, watches::Watches,
@@ -72,6 +74,15 @@ pub trait Backend: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Stands in for a read barrier in the operator's calls, at a member that has paused and so
+    /// can pass none. `None` at any other member.
+    ///
+    /// # Errors
+    /// [`ServerError::CatchingUp`]: no peer answers, or users or roles have changed meanwhile.
+    fn consult_peer(&self) -> impl Future<Output = Result<Option<PeerView>, ServerError>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// The error for every read, if this member's state is known not to be its cluster's.
     fn read_refusal(&self) -> Option<ServerError> {
         None
@@ -93,7 +104,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         caller: Option<&Caller>,
     ) -> impl Future<Output = Result<(), ServerError>> + Send {
         async move {
-            if self.reader().auth().is_enabled() || self.receives_snapshot() {
+            if (self.reader().auth().is_enabled() || self.receives_snapshot())
+                && self.consult_peer().await?.is_none()
+            {
                 self.read_barrier().await?;
             }
             Ok(self.reader().access(caller)?.root()?)
@@ -123,7 +136,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         privilege: Privilege,
     ) -> impl Future<Output = Result<(), ServerError>> + Send {
         async move {
-            if self.reader().auth().is_enabled() || self.receives_snapshot() {
+            if (self.reader().auth().is_enabled() || self.receives_snapshot())
+                && self.consult_peer().await?.is_none()
+            {
                 self.read_barrier().await?;
             }
             Ok(self.reader().access(caller)?.privilege(privilege)?)

@@ -13,6 +13,8 @@
 //! If there is no room, it starts over with the overdraft and then with the turn to wait for room,
 //! always in that order.
 //!
+//! While that pool is filling up, an answer of some kilobytes counts as large too.
+//!
 //! A wait for a lane's bytes lasts as long as a slow client reads. So no call holds a permit that
 //! others need during that wait.
 
@@ -35,10 +37,20 @@ const FIRST_COLD_SLICE_DIVISOR: usize = 16;
 /// The approximate memory of a read that waits for a reader, beyond that of its call.
 pub(super) const COLD_READ_BYTES: usize = 4 << 10;
 
+/// A call takes up to 16 KiB, so the reads that wait for a lane keep an eighth of a filling pool.
+const POOL_BYTES_PER_WAITING_READ: usize = 128 << 10;
+
 #[derive(Clone, Copy)]
 enum Source {
     Memory,
     Disk,
+}
+
+/// How a read goes on after its first slice.
+enum Start<W> {
+    Long(Source, W),
+    Large(Source),
+    Cold,
 }
 
 /// The answer of a read; `None` if it is warm and needs the disk.
@@ -53,36 +65,50 @@ impl Front {
     ) -> Result<PermittedResponse<W::Answer>, ServerError> {
         let long = {
             let mut work = begin()?;
-            let warm = match self.in_memory(|| work.advance(&mut self.slice())).transpose()? {
-                Some(Some(response)) => return Ok(PermittedResponse { response, permit: None }),
-                Some(None) => Some(work),
-                None => None,
+            let start = match self.in_memory(|| work.advance(&mut self.slice())).transpose()? {
+                Some(Some(response)) if !self.must_wait(&work) => {
+                    return Ok(PermittedResponse { response, permit: None });
+                }
+                Some(Some(_)) => Start::Large(Source::Memory),
+                Some(None) => Start::Long(Source::Memory, work),
+                None => Start::Cold,
             };
             // Boxed, so that it does not enlarge the future of every short read.
-            Box::pin(self.long_or_cold(warm, begin))
+            Box::pin(self.long_or_cold(start, begin))
         };
         long.await
     }
 
+    /// Whether the answer of this finished work must be dropped, and built again as a large one.
+    fn must_wait(&self, work: &impl Slices) -> bool {
+        self.connection.account.must_wait(work.held_bytes())
+    }
+
     async fn long_or_cold<W: Slices>(
         &self,
-        mut warm: Option<W>,
+        mut start: Start<W>,
         begin: impl Fn() -> Result<W, ReadError>,
     ) -> Result<PermittedResponse<W::Answer>, ServerError> {
         loop {
-            let (source, work) = if let Some(work) = warm.take() {
-                (Source::Memory, work)
-            } else {
-                let _charge = self.connection.account.charge(COLD_READ_BYTES);
-                let reader = self.admission.readers.acquire(self.client, 1)?.await;
-                let steps = self.settings.limits.slice_steps.div_ceil(FIRST_COLD_SLICE_DIVISOR);
-                let slice = self.slice_on_reader(reader, None, begin()?, Budget::new(steps));
-                match slice.await? {
-                    (_, Some(response)) => return Ok(PermittedResponse { response, permit: None }),
-                    (work, None) => (Source::Disk, work),
+            let built = match std::mem::replace(&mut start, Start::Cold) {
+                Start::Long(source, work) => self.long(source, work, &begin).await?,
+                Start::Large(source) => self.large(source, begin()?, &begin).await?,
+                Start::Cold => {
+                    let _charge = self.connection.account.charge(COLD_READ_BYTES);
+                    let reader = self.admission.readers.acquire(self.client, 1)?.await;
+                    let steps = self.settings.limits.slice_steps.div_ceil(FIRST_COLD_SLICE_DIVISOR);
+                    let slice = self.slice_on_reader(reader, None, begin()?, Budget::new(steps));
+                    start = match slice.await? {
+                        (work, None) => Start::Long(Source::Disk, work),
+                        (work, Some(_)) if self.must_wait(&work) => Start::Large(Source::Disk),
+                        (_, Some(response)) => {
+                            return Ok(PermittedResponse { response, permit: None });
+                        }
+                    };
+                    None
                 }
             };
-            if let Some(found) = self.long(source, work, &begin).await? {
+            if let Some(found) = built {
                 return Ok(found);
             }
         }
@@ -106,6 +132,11 @@ impl Front {
         while work.held_bytes() < LARGE_BYTES {
             work = match self.slice_from(source, work, LARGE_BYTES).await? {
                 Some((work, None)) => work,
+                Some((done, Some(response))) if self.must_wait(&done) => {
+                    drop((done, response));
+                    work = begin()?;
+                    break;
+                }
                 Some((_, Some(response))) => {
                     return Ok(Some(PermittedResponse { response, permit: None }));
                 }
@@ -130,6 +161,7 @@ impl Front {
             permit
         } else {
             drop(work);
+            self.check_waiting(lane)?;
             let permit = lane.bytes.acquire(self.client, reserved)?.await;
             work = begin()?;
             permit
@@ -181,6 +213,17 @@ impl Front {
                 work = begin()?;
             }
         }
+    }
+
+    /// Refuses a read behind so many others that their calls hold the memory that they wait for.
+    fn check_waiting(&self, lane: &Lane) -> Result<(), ServerError> {
+        let limits = &self.settings.limits;
+        let waiting = lane.bytes.load().waiting / limits.reserved_answer_bytes();
+        let waiting_max = limits.pool_bytes / POOL_BYTES_PER_WAITING_READ;
+        if waiting >= waiting_max as u64 && self.connection.account.must_wait(LARGE_BYTES) {
+            return Err(self.lacks_memory(NoMemory::Taken));
+        }
+        Ok(())
     }
 
     /// Reserves the memory of an answer that holds `held_bytes`. Returns `false` if it must start

@@ -85,13 +85,13 @@ pub(crate) fn start(
     let credentials = Credentials::of(metadata, common_name);
     let kind = CallKind { method, needs_leader: leader::is_required(metadata), is_direct };
     let levels = match LevelMetadata::of(metadata, method) {
-        Ok(None) => return answer(front, kind, credentials, call),
+        Ok(None) => return answer_or_redirect(front, kind, credentials, call),
         Ok(Some(levels)) => Arc::new(levels),
         Err(status) => return Box::pin(async { Err(status) }),
     };
     let mut front = front.for_caller(front.caller.clone());
     front.levels = Some(Arc::clone(&levels));
-    let reply = answer(Arc::new(front), kind, credentials, call);
+    let reply = answer_or_redirect(Arc::new(front), kind, credentials, call);
     Box::pin(async move { Ok(reply.await?.with_metadata(levels.take_reply())) })
 }
 
@@ -101,6 +101,22 @@ struct CallKind {
     method: Method,
     needs_leader: bool,
     is_direct: bool,
+}
+
+#[inline]
+fn answer_or_redirect(
+    front: Arc<Front>,
+    kind: CallKind,
+    credentials: Option<Credentials>,
+    mut call: GrpcCall,
+) -> CallFuture {
+    if !(kind.is_direct && front.backend.redirects()) {
+        return answer(front, kind, credentials, call);
+    }
+    Box::pin(async move {
+        let attempt = redirect(&front, kind.method, &mut call).await?;
+        answer(front, kind, credentials, call).await.map_err(|refusal| attempt.refuse(refusal))
+    })
 }
 
 /// Waits until the member serves, finds the caller, and runs the method.
@@ -126,11 +142,10 @@ fn answer(
     }
     // A block uses its captures in place, where an `async fn` keeps two copies of each argument.
     Box::pin(async move {
-        if is_direct && front.backend.redirects() {
-            Box::pin(redirect(&front, method, &mut call)).await?;
-        }
         if !method.is_probe()
             && let Err(error) = front.ready().await
+            && !(method.serves_paused_member()
+                && matches!(front.backend.consult_peer().await, Ok(Some(_))))
         {
             let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
             let status = Status::from(if lacks_leader { ServerError::NoLeader } else { error });

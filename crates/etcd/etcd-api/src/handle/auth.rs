@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, Privilege};
+use quorate_etcd_kv::auth::{AUTH_BYTES_MAX, AuthChange, AuthError, Caller, Privilege};
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use crate::{
@@ -36,8 +36,28 @@ pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, Server
     if matches!(&change, AuthChange::RoleAdd(name) if auth.is_built_in(name)) {
         return Err(AuthError::RoleExists.into());
     }
+    check_memory(front, &change)?;
     front.propose_auth_change(auth.proposed_form(change)).await?;
     Ok(Changed { header: Some(front.header()) })
+}
+
+/// Refuses an addition beyond this member's memory limit. The state machine has only the fixed
+/// limit, since every member must apply an entry in the same way.
+fn check_memory(front: &Front, change: &AuthChange) -> Result<(), ServerError> {
+    let bytes_max = front.settings.limits.auth_bytes_max;
+    let adds = matches!(
+        change,
+        AuthChange::UserAdd(_)
+            | AuthChange::UserGrantRole(_)
+            | AuthChange::RoleAdd(_)
+            | AuthChange::RoleGrantPermission(_)
+    );
+    let bytes = || front.backend.reader().auth().size_bytes() + change.encoded_len();
+    if adds && bytes_max < AUTH_BYTES_MAX && bytes() > bytes_max {
+        front.permitted(|access| access.root())?;
+        return Err(ServerError::UsersBeyondMemory(bytes_max));
+    }
+    Ok(())
 }
 
 /// The change that adds a user, with its password hashed. `is_forced` allows a deleted user's name.
@@ -107,7 +127,7 @@ pub async fn authenticate(
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, ServerError> {
     let password = passwords::significant(request.password);
-    front.wait_until_readable(false).await?;
+    await_users(front).await?;
     // A standby that awaits its source's users must not say that authentication is off: Go clients
     // would drop their token, and then count as their certificate's user at every endpoint.
     if let Some(layers) = front.backend.layers()
@@ -143,6 +163,14 @@ pub async fn authenticate(
     Ok(pb::AuthenticateResponse { header: Some(front.header()), token })
 }
 
+/// Resolves once this member has all changes of users and roles that were acknowledged.
+async fn await_users(front: &Front) -> Result<(), ServerError> {
+    if front.backend.consult_peer().await?.is_none() {
+        front.wait_until_readable(false).await?;
+    }
+    Ok(())
+}
+
 /// The length to which an unknown user name is truncated for the audit log.
 const UNKNOWN_NAME_CHARS_MAX: usize = 64;
 
@@ -164,7 +192,7 @@ pub(crate) async fn status(
     front: &Front,
     _: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, ServerError> {
-    front.wait_until_readable(false).await?;
+    await_users(front).await?;
     let reader = front.backend.reader();
     let enabled = reader.auth().is_enabled();
     let auth_revision = reader.auth().revision();
@@ -176,7 +204,7 @@ pub(crate) async fn user(
     front: &Front,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, ServerError> {
-    front.wait_until_readable(false).await?;
+    await_users(front).await?;
     let reader = front.permitted(|access| access.user(&request.name))?;
     let roles = reader.auth().user(&request.name).ok_or(AuthError::UserNotFound)?.roles.clone();
     Ok(pb::AuthUserGetResponse { header: Some(front.header()), roles })
@@ -187,7 +215,7 @@ pub(crate) async fn role(
     front: &Front,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, ServerError> {
-    front.wait_until_readable(false).await?;
+    await_users(front).await?;
     let reader = front.permitted(|access| access.role(&request.role))?;
     let perm = reader.auth().permissions(&request.role).ok_or(AuthError::RoleNotFound)?;
     Ok(pb::AuthRoleGetResponse { header: Some(front.header()), perm })
@@ -198,7 +226,7 @@ pub(crate) async fn users(
     front: &Front,
     _: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, ServerError> {
-    front.wait_until_readable(false).await?;
+    await_users(front).await?;
     let users = front.permitted(|access| access.root())?.auth().user_names();
     Ok(pb::AuthUserListResponse { header: Some(front.header()), users })
 }
@@ -208,7 +236,7 @@ pub(crate) async fn roles(
     front: &Front,
     _: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, ServerError> {
-    front.wait_until_readable(false).await?;
+    await_users(front).await?;
     let roles = front.permitted(|access| access.root())?.auth().role_names();
     Ok(pb::AuthRoleListResponse { header: Some(front.header()), roles })
 }

@@ -32,6 +32,10 @@ pub async fn member_list(
     request: MemberListRequest,
 ) -> Result<MemberListResponse, ServerError> {
     if request.linearizable {
+        if let Some(view) = front.backend.consult_peer().await? {
+            front.check_user()?;
+            return Ok(MemberListResponse { header: Some(header(front)), members: view.members });
+        }
         front.read_barrier().await?;
         front.check_user()?;
     }

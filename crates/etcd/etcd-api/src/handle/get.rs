@@ -32,13 +32,18 @@ pub(crate) async fn get(
     let readable_at = Instant::now();
     let _span = front.span("kv.read");
     let at_once = |reader: Reader| front.in_memory(|| reader.get(request)).unwrap_or(Ok(None));
+    let must_wait = |found: &GetResponse| {
+        found.kv.as_ref().is_some_and(|kv| front.connection.account.must_wait(kv.value.len()))
+    };
     let found = 'found: {
         match front.permitted(wanted).and_then(at_once) {
-            Ok(Some(response)) => break 'found Ok(PermittedResponse { response, permit: None }),
+            Ok(Some(response)) if !must_wait(&response) => {
+                break 'found Ok(PermittedResponse { response, permit: None });
+            }
             Err(error) => break 'found Err(error.into()),
-            Ok(None) => {}
+            Ok(_) => {}
         }
-        // The key is on the disk, or has many later versions.
+        // The key is on the disk, has many later versions, or waits for memory.
         let begin = || {
             let range = front.permitted(wanted)?.long_range(request)?;
             Ok(RangeInto::<Vec<KeyValue>>::new(range, usize::MAX))

@@ -67,6 +67,10 @@ pub async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse
             request.alarm().as_str_name(),
             request.member_id
         ));
+    } else if let Some(view) = front.backend.consult_peer().await? {
+        let mut alarms = view.alarms;
+        alarms.retain(|it| request.alarm() == AlarmType::None || it.alarm == request.alarm);
+        return Ok(AlarmResponse { header: Some(front.header()), alarms });
     }
     let raises = request.action() == AlarmAction::Activate;
     let alarms = |front: &Front, (): &()| front.backend.reader().alarms();

@@ -5,7 +5,8 @@
 //!
 //! The state is read as the client consumes it, on a reader and in turn with all other long work.
 //! One chunk is read while the one before is sent. So a snapshot whose client does not read costs
-//! two chunks, and one whose client leaves ends.
+//! two chunks, and one whose client leaves ends. A member that has paused passes on a peer's
+//! snapshot, since its own state lacks writes.
 //!
 //! Sources: etcd `server/etcdserver/api/v3rpc/maintenance.go`; `hasChecksum` in
 //! `client/v3/snapshot/v3_snapshot.go`.
@@ -20,6 +21,7 @@ use std::{
 
 use aws_lc_rs::digest::{self, SHA256};
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_probe::injected;
@@ -30,7 +32,7 @@ use super::stall::StallGuard;
 use crate::{
     HandlerBug,
     admission::long_work::Paced,
-    backend::{ServerError, SnapshotStream},
+    backend::{PageSource, PeerView, ServerError, SnapshotStream},
     front::{Front, stream_work::StreamWork},
 };
 
@@ -38,6 +40,8 @@ use crate::{
 const PIECE_BYTES: usize = 32 * 1024;
 
 type Item = Result<SnapshotResponse, ServerError>;
+/// Some pieces, and whether they are the last.
+type Pieces = (VecDeque<Item>, bool);
 
 /// Opens a snapshot that holds every write acknowledged before this call, so it needs a quorum.
 /// The stream ends if its caller loses the right to take backups.
@@ -50,38 +54,81 @@ pub async fn snapshot(
     _: SnapshotRequest,
 ) -> Result<StallGuard<SnapshotPieces>, ServerError> {
     let open = front.admission.snapshots.acquire(front.client, 1)?.await;
-    if !injected!(front.backend.makes(HandlerBug::BackupUnconfirmed)) {
-        front.backend.read_barrier().await?;
-    }
-    let file_bytes = front.backend.status().view_bytes;
-    let source = front.backend.snapshot()?;
+    // After `Unavailable`, etcd's client would ask this member again without end, and say nothing.
+    let refused = |error: ServerError| ServerError::Refused(error.to_string());
+    let version = front.settings.minor_version();
+    let (source, file_bytes) =
+        if let Some(peer) = front.backend.consult_peer().await.map_err(refused)? {
+            (Source::Peer(relay(peer, version)), 0)
+        } else {
+            if !injected!(front.backend.makes(HandlerBug::BackupUnconfirmed)) {
+                front.backend.read_barrier().await?;
+            }
+            let file_bytes = front.backend.status().view_bytes;
+            let cutter = Cutter::new(Some(front.backend.snapshot()?), version);
+            let cutter = StreamWork::on_readers(cutter, |cutter, _| {
+                cutter.read();
+                Ok((std::mem::take(&mut cutter.ready), cutter.source.is_none()))
+            });
+            (Source::Own(Box::new(cutter)), file_bytes)
+        };
     // Checked second, so the state that permits the call is not older than the one that is sent.
     front.check_token()?;
     front.permitted(|access| access.privilege(Privilege::Backup))?;
-    let cutter = Cutter::new(source, front.settings.minor_version());
-    let cutter = Some(StreamWork::on_readers(cutter, |cutter, _| {
-        cutter.read();
-        Ok((std::mem::take(&mut cutter.ready), cutter.source.is_none()))
-    }));
+    let source = Some(source);
     let pieces =
-        SnapshotPieces { front: Arc::clone(front), cutter, ready: VecDeque::new(), _open: open };
+        SnapshotPieces { front: Arc::clone(front), source, ready: VecDeque::new(), _open: open };
     Ok(StallGuard::with_view(pieces, front.stall_policy(), front.backend.views(), file_bytes))
+}
+
+/// Cuts the snapshot of `peer`, which ends it if users or roles change meanwhile.
+fn relay(peer: PeerView, version: String) -> BoxStream<'static, Pieces> {
+    let next = |(fetch, mut cutter, number): (PageSource, Cutter, u64)| async move {
+        let fetched = fetch(number);
+        let is_last = match fetched.await {
+            Ok(page) => {
+                cutter.size_bytes = page.size_bytes;
+                cutter.cut(page.bytes);
+                if page.is_last {
+                    cutter.seal();
+                }
+                page.is_last
+            }
+            Err(error) => {
+                cutter.ready.push_back(Err(error));
+                true
+            }
+        };
+        Some(((std::mem::take(&mut cutter.ready), is_last), (fetch, cutter, number + 1)))
+    };
+    stream::unfold((peer.snapshot, Cutter::new(None, version), 0), next).boxed()
 }
 
 /// The pieces of a snapshot, read as the client consumes them.
 #[derive(Debug)]
 pub struct SnapshotPieces {
     front: Arc<Front>,
-    /// Each slice yields pieces, and whether they are the last. `None` from then on.
-    cutter: Option<StreamWork<Cutter, (VecDeque<Item>, bool)>>,
+    /// `None` once it has yielded the last pieces.
+    source: Option<Source>,
     /// Pieces that are cut and not yet sent.
     ready: VecDeque<Item>,
     _open: Permit,
 }
 
+enum Source {
+    Own(Box<StreamWork<Cutter, Pieces>>),
+    Peer(BoxStream<'static, Pieces>),
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Source").finish_non_exhaustive()
+    }
+}
+
 impl Paced for SnapshotPieces {
     fn sending(&mut self) {
-        if let Some(cutter) = &mut self.cutter {
+        if let Some(Source::Own(cutter)) = &mut self.source {
             cutter.leave();
         }
     }
@@ -97,18 +144,23 @@ impl Stream for SnapshotPieces {
                 if let Err(error) =
                     this.front.permitted(|access| access.privilege(Privilege::Backup))
                 {
-                    this.cutter = None;
+                    this.source = None;
                     this.ready.clear();
                     return Poll::Ready(Some(Err(error.into())));
                 }
                 return Poll::Ready(Some(piece));
             }
-            let Some(cutter) = &mut this.cutter else { return Poll::Ready(None) };
-            let (pieces, are_last) = ready!(cutter.poll_slice(&this.front, cx))?;
+            let (pieces, are_last) = match &mut this.source {
+                None => return Poll::Ready(None),
+                Some(Source::Own(cutter)) => ready!(cutter.poll_slice(&this.front, cx))?,
+                Some(Source::Peer(pieces)) => {
+                    ready!(pieces.poll_next_unpin(cx)).unwrap_or((VecDeque::new(), true))
+                }
+            };
             this.ready = pieces;
             if are_last {
-                this.cutter = None;
-            } else {
+                this.source = None;
+            } else if let Some(Source::Own(cutter)) = &mut this.source {
                 cutter.read_ahead(&this.front);
             }
         }
@@ -124,7 +176,7 @@ struct Cutter {
     hash: Hasher,
     /// Bytes read that do not yet fill a piece.
     rest: BytesMut,
-    /// `None` when it was read to its end, or failed.
+    /// `None` when it was read to its end or failed, and for a peer's snapshot.
     source: Option<SnapshotStream>,
     /// The pieces of the current slice.
     ready: VecDeque<Item>,
@@ -140,14 +192,14 @@ impl fmt::Debug for Hasher {
 }
 
 impl Cutter {
-    fn new(source: SnapshotStream, version: String) -> Self {
+    fn new(source: Option<SnapshotStream>, version: String) -> Self {
         Self {
             version,
             size_bytes: 0,
             sent_bytes: 0,
             hash: Hasher(digest::Context::new(&SHA256)),
             rest: BytesMut::new(),
-            source: Some(source),
+            source,
             ready: VecDeque::new(),
         }
     }
@@ -223,7 +275,7 @@ mod tests {
             let all = chunks.concat();
             let size_bytes = all.len() as u64;
             let chunks = Box::new(chunks.into_iter().map(move |chunk| Ok((chunk, size_bytes))));
-            let mut cutter = Cutter::new(SnapshotStream { chunks }, String::new());
+            let mut cutter = Cutter::new(Some(SnapshotStream { chunks }), String::new());
             while cutter.source.is_some() {
                 cutter.read();
             }

@@ -451,3 +451,46 @@ async fn watch_of_a_deletion_gets_its_memory_or_is_canceled() {
         assert_eq!(member.hits("client_bytes"), 0);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_or_are_refused_before_the_pool_closes_their_connections() {
+    let get = framed(&RangeRequest { key: "a".into(), ..RangeRequest::default() });
+    // The clients read no response, and the member answers no write.
+    for (path, request, is_refused) in
+        [(RANGE, get, false), (PUT, framed(&put("k", 300_000)), true)]
+    {
+        let limits = Limits { pool_bytes: 4 << 20, answer_bytes_max: 1 << 18, ..<_>::default() };
+        let member = Member::new(limits);
+        let mut clients = Vec::new();
+        for _ in 0..20 {
+            // A new value shares no memory with earlier responses.
+            member.server.apply(&Command::Put(put("a", 400_000))).unwrap();
+            clients.push(member.hear(&calls(1 << 20, 1, path, &request)).await);
+        }
+        assert_eq!(member.hits("client_bytes"), 0, "{path}");
+        assert_eq!(member.hits("connection_bytes") > 0, is_refused, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_heads_of_http1_count_against_the_budget() {
+    let member = Member::new(Limits { client_bytes_max: BUDGET_BYTES, ..Limits::default() });
+    let head = format!("GET /version HTTP/1.1\r\nx: {}", "a".repeat(200_000));
+    let _client = member.hear(head.as_bytes()).await;
+    assert_eq!(member.hits("client_bytes"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_beyond_those_that_may_wait_for_the_pool_are_refused_at_once() {
+    let limits = Limits { pool_bytes: 2 << 20, answer_bytes_max: 1 << 18, ..<_>::default() };
+    let member = Member::new(limits);
+    member.server.apply(&Command::Put(put("a", 300_000))).unwrap();
+    let get = framed(&RangeRequest { key: "a".into(), ..RangeRequest::default() });
+    let mut clients = Vec::new();
+    while member.hits("memory") == 0 {
+        assert!(clients.len() < 50, "every read waits");
+        clients.push(member.hear(&calls(1 << 10, 1, RANGE, &get)).await);
+    }
+    assert!(clients.len() > 16, "{} reads may wait", clients.len());
+    assert_eq!(member.hits("client_bytes"), 0);
+}

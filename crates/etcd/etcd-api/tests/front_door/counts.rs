@@ -9,10 +9,10 @@ use quorate_etcd_api::{Limits, Settings, backend::Backend};
 use quorate_etcd_kv::{Command, watch::WatchLimits};
 use quorate_etcd_proto::{
     etcdserverpb::{
-        LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
-        PutRequest,
+        AuthRoleAddRequest, AuthRoleDeleteRequest, LeaseGrantRequest, LeaseLeasesRequest,
+        LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
     },
-    grpc::lease_client::LeaseClient,
+    grpc::{auth_client::AuthClient, lease_client::LeaseClient},
 };
 use quorate_test_support::Wait;
 use tonic::Code;
@@ -28,6 +28,19 @@ fn home(limits: Limits) -> Home {
 
 fn grant(id: i64) -> LeaseGrantRequest {
     LeaseGrantRequest { id, ttl: 1000 }
+}
+
+#[tokio::test]
+async fn users_and_roles_fit_the_memory_limit() {
+    let home = home(Limits { auth_bytes_max: 2_000, ..Limits::default() });
+    let mut auth = AuthClient::new(home.channel().await);
+    let role = |letter: &str| AuthRoleAddRequest { name: letter.repeat(1_000) };
+    auth.role_add(role("a")).await.unwrap();
+    let refusal = auth.role_add(role("b")).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::ResourceExhausted);
+    assert!(refusal.message().contains("memory limit"), "{refusal}");
+    auth.role_delete(AuthRoleDeleteRequest { role: role("a").name }).await.unwrap();
+    auth.role_add(role("b")).await.unwrap();
 }
 
 #[tokio::test]

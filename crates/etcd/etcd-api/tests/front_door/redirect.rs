@@ -80,3 +80,18 @@ fn client_with_a_balancer_is_answered_and_dismissed() {
     assert!(ends.contains(&End::GoAway(String::new())), "{ends:?}");
     assert!(ends.iter().any(|end| matches!(end, End::Bytes(1..))), "{ends:?}");
 }
+
+#[tokio::test]
+async fn read_that_has_come_back_gets_its_cause_at_each_attempt() {
+    let home = Home::open();
+    home.server.redirect();
+    home.server.set_catching_up(true);
+    let get = || with("client-api-version", RangeRequest { key: "k".into(), ..<_>::default() });
+    let mut kv = KvClient::new(connect(&home, "grpc-go/1.82.1").await);
+    assert_refused(kv.range(get()).await, Code::Unavailable, "there is no connection available");
+    let mut kv = KvClient::new(connect(&home, "grpc-go/1.82.1").await);
+    for _ in 0..3 {
+        let cause = "etcdserver: member is catching up: it lags";
+        assert_refused(kv.range(get()).await, Code::Unavailable, cause);
+    }
+}

@@ -389,11 +389,16 @@ impl AuthStore {
     }
 
     pub(super) fn check_room(&self) -> Result<(), AuthError> {
+        refuse_if(self.size_bytes() >= AUTH_BYTES_MAX, AuthError::Full)
+    }
+
+    /// The size of the users and roles, as [`AUTH_BYTES_MAX`] counts it. Visits each of them.
+    pub fn size_bytes(&self) -> usize {
         let users = self.users.values().map(|user| RECORD_BYTES + user.record.encoded_len());
         let roles = self.roles.values().map(|role| &role.record);
         let roles =
             roles.map(|role| RECORD_BYTES * (1 + role.key_permission.len()) + role.encoded_len());
-        refuse_if(users.chain(roles).sum::<usize>() >= AUTH_BYTES_MAX, AuthError::Full)
+        users.chain(roles).sum()
     }
 }
 

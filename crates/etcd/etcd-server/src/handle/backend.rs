@@ -11,8 +11,8 @@ use std::{
 use quorate_etcd_api::{
     Division,
     backend::{
-        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, Replication,
-        ServerError, SnapshotStream, Status,
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, PeerView,
+        Replication, ServerError, SnapshotStream, Status,
     },
     layers::BackendLayers,
     metrics::Gauge,
@@ -98,6 +98,10 @@ impl Backend for Handle {
 
     fn redirects(&self) -> bool {
         self.0.redirect.is_on()
+    }
+
+    async fn consult_peer(&self) -> Result<Option<PeerView>, ServerError> {
+        if self.must_consult() { Box::pin(self.consult()).await.map(Some) } else { Ok(None) }
     }
 
     fn read_refusal(&self) -> Option<ServerError> {

@@ -81,6 +81,7 @@ impl Handle {
                 | Call::Hash { .. }
                 | Call::Rows(..)
                 | Call::Snapshot
+                | Call::Consult(_)
                 | Call::Inspect => self.ask_other(leader, call, deadline).await,
             },
         }

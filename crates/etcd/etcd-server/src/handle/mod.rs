@@ -6,6 +6,7 @@
 //! | `layers` | `backend`, for the checks of optional features |
 //! | `account` | the extension `accountable` |
 //! | `forwarding` | `backend`, for calls that only the leader can answer |
+//! | `consultation` | `backend`, for the operator's calls at a member that has paused |
 //! | `peers` | the peer transport |
 //! | `stores` | the store of regions |
 //! | `advice` | the adviser |
@@ -24,6 +25,7 @@ mod advice;
 mod backend;
 mod backlog;
 mod console;
+mod consultation;
 mod duties;
 mod features;
 mod forwarding;
@@ -38,7 +40,6 @@ mod trough;
 
 pub use backlog::{Held, held_by_apply, held_by_raft, made_by_apply};
 
-use quorate_etcd_api::backend::Backend;
 use quorate_etcd_disk::backup::Provenance;
 use quorate_host::{Host, Identity as ClusterIdentity, Unanswered, Waiter};
 use std::sync::Arc;
@@ -53,11 +54,7 @@ pub struct Handle(pub(crate) Arc<Shared>);
 impl Handle {
     /// The cluster's description for a backup.
     pub fn provenance(&self) -> Provenance {
-        Provenance {
-            members: self.members(),
-            version: self.0.config.reported_version.clone(),
-            ..Provenance::default()
-        }
+        crate::members::provenance(&self.0)
     }
 
     /// The process, which may have further groups.

@@ -48,14 +48,10 @@ impl Handle {
 
     /// The reason why this member takes no writes, if it is a standby's or was given a source.
     pub fn standby_refusal(&self) -> Option<StandbyRefusal> {
-        self.refusal_of(&self.0.state.reader.load())
+        self.0.standby_refusal(&self.0.state.reader.load())
     }
 
     /// The reason why `reader` takes no writes at this member.
-    fn refusal_of(&self, reader: &Reader) -> Option<StandbyRefusal> {
-        if self.0.has_source { reader.refusal_with_source() } else { reader.standby_refusal() }
-    }
-
     /// The URLs at which this member listens once its standby has taken over.
     pub fn takeover_urls(&self) -> Vec<String> {
         self.0.config.listen_takeover.iter().map(ToString::to_string).collect()
@@ -72,8 +68,7 @@ impl Handle {
     /// # Errors
     /// [`StandbyRefusal::Loading`].
     pub fn refuse_if_loading(&self, reader: &Reader) -> Result<(), ServerError> {
-        let refusal = self.refusal_of(reader);
-        let refusal = refusal.filter(|refusal| *refusal == StandbyRefusal::Loading);
+        let refusal = self.0.is_loading(reader).then_some(StandbyRefusal::Loading);
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
     }
 }

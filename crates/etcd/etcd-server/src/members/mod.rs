@@ -35,6 +35,7 @@ pub use replacement::{ReplacementStatus, fate, fate_by};
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::{Command, MemberAttributes, MemberInfo};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::dial_address;
@@ -51,6 +52,12 @@ use crate::shared::Shared;
 pub struct Removed {
     /// Its id.
     pub member: u64,
+}
+
+/// The cluster's description for a backup.
+pub(crate) fn provenance(shared: &Shared) -> Provenance {
+    let version = shared.config.reported_version.clone();
+    Provenance { members: list(shared), version, ..Provenance::default() }
 }
 
 /// All members, by ascending id, as this one has applied it.

@@ -179,6 +179,9 @@ pub(crate) struct Capabilities {
     /// It can serve no writes at present. Releases up to 0.6.0 leave it out.
     #[prost(bool, tag = "1030")]
     pub(crate) cannot_serve: bool,
+    /// It understands `Call::Consult`. Releases up to 0.6.0 do not.
+    #[prost(bool, tag = "1031")]
+    pub(crate) is_consultable: bool,
 }
 
 impl Capabilities {
@@ -189,6 +192,7 @@ impl Capabilities {
             features: Some(features.0),
             serves_rows: true,
             cannot_serve: false,
+            is_consultable: true,
         }
     }
 }

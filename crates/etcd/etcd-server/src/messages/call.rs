@@ -7,6 +7,7 @@ use prost::Message as _;
 use quorate_etcd_kv::repair::{ROWS_PAGE_BYTES, RowsRequest};
 use quorate_raft::NodeId;
 
+use super::consultation::{Consultation, SNAPSHOT_PAGE_BYTES};
 use super::member_change::{CALL_WITH_CALLER, CALL_WITHOUT_CALLER, ForwardedChange};
 
 /// A call to the leader, or to any member.
@@ -28,6 +29,8 @@ pub(crate) enum Call {
     Rows(u64, Box<RowsRequest>),
     /// Asks the leader for a snapshot, for a state machine that is stalled.
     Snapshot,
+    /// The question of a member that has paused. Any member that serves answers it.
+    Consult(Consultation),
 }
 
 /// The longest question that a member takes from another.
@@ -44,6 +47,7 @@ impl Call {
             Self::Question(question) => question.len(),
             Self::Members(change) => change.heap_bytes(),
             Self::Rows(_, request) => request.encoded_len() + ROWS_PAGE_BYTES,
+            Self::Consult(asked) => asked.snapshot.map_or(0, |_| SNAPSHOT_PAGE_BYTES),
             Self::TimeToLive { .. } | Self::Hash { .. } | Self::Inspect | Self::Snapshot => 0,
         }
     }
@@ -71,6 +75,10 @@ impl Call {
                 out.put_slice(&request.encode_to_vec());
             }
             Self::Snapshot => out.put_u8(23),
+            Self::Consult(asked) => {
+                out.put_u8(24);
+                out.put_slice(&asked.encode_to_vec());
+            }
             Self::Question(question) => {
                 out.put_u8(16);
                 out.put_slice(question);
@@ -100,6 +108,7 @@ impl Call {
                 Some(Self::Rows(cluster_id, Box::new(RowsRequest::decode(body).ok()?)))
             }
             23 => body.is_empty().then_some(Self::Snapshot),
+            24 => Consultation::decode(body).ok().map(Self::Consult),
             16 if body.len() <= QUESTION_BYTES_MAX => {
                 Some(Self::Question(Bytes::copy_from_slice(body)))
             }
@@ -135,6 +144,7 @@ mod tests {
             Call::Hash { revision: 9 },
             Call::Rows(3, Box::new(RowsRequest { end: Some(Vec::new()), ..<_>::default() })),
             Call::Snapshot,
+            Call::Consult(Consultation::default()),
         ];
         let changes = [
             MembersChange::Add { peer_urls: vec!["u".into()], is_learner: true, is_witness: true },

@@ -5,10 +5,12 @@
 
 mod answer;
 mod call;
+mod consultation;
 mod member_change;
 mod room_report;
 
 pub(crate) use answer::{Answer, Capabilities, TimeLeft, checks_callers, serves_rows};
 pub(crate) use call::Call;
+pub(crate) use consultation::{Consultation, Consulted, SNAPSHOT_PAGE_BYTES};
 pub(crate) use member_change::{ChangeOutcome, ForwardedChange, Requester};
 pub(crate) use room_report::RoomReport;

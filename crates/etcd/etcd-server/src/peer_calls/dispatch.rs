@@ -26,10 +26,10 @@ use quorate_host::{
 use quorate_node::PeerMessage;
 use quorate_raft::{NodeId, Term};
 
-use super::inspection;
+use super::{consultation, inspection};
 use crate::leases::{renew, time_to_live, with_free_lessor};
 use crate::maintenance::corruption;
-use crate::messages::{Answer, Call, RoomReport};
+use crate::messages::{Answer, Call, Consultation, RoomReport};
 use crate::redirect;
 use crate::repair;
 use crate::room;
@@ -104,6 +104,7 @@ impl Call {
             (Ok(()), Some(term)) => self.perform(&server, term, waits, done),
             (Ok(()), None) => match self {
                 Self::Hash { revision } => corruption::hash(&server, revision, done),
+                Self::Consult(asked) => consult(&server, asked, done),
                 Self::Renew { .. }
                 | Self::Question(_)
                 | Self::TimeToLive { .. }
@@ -140,6 +141,7 @@ impl Call {
             },
             Self::Inspect => inspection::tell(shared, done),
             Self::Hash { revision } => corruption::hash(shared, revision, done),
+            Self::Consult(asked) => consult(shared, asked, done),
             Self::Question(question) => respond(shared, &question, done),
             Self::TimeToLive { id } => {
                 run_blocking(shared, done, move |server, done| {
@@ -150,6 +152,10 @@ impl Call {
             Self::Rows(..) | Self::Snapshot => done(Answer::TryAgain),
         }
     }
+}
+
+fn consult(shared: &Arc<Shared>, asked: Consultation, done: impl FnOnce(Answer) + Send + 'static) {
+    run_blocking(shared, done, move |server, done| done(consultation::answer(server, asked)));
 }
 
 /// Runs `act`, which may wait for the lessor or the disk, on the blocking queue. Answers `TryAgain`

@@ -59,6 +59,7 @@ use quorate_etcd_kv::{
     Reply, RequestError, Requester, WITNESS_TABLES,
     auth::{Caller, ROOT},
     lessor::Holdings,
+    standby::StandbyRefusal,
 };
 use quorate_etcd_member::{
     AutoCompaction, Bug, Respondent, ServerConfig,
@@ -159,6 +160,16 @@ pub(crate) enum MachineInput {
 }
 
 impl Shared {
+    /// Why a standby with this state refuses writes.
+    pub(crate) fn standby_refusal(&self, reader: &Reader) -> Option<StandbyRefusal> {
+        if self.has_source { reader.refusal_with_source() } else { reader.standby_refusal() }
+    }
+
+    /// Whether this is the state of a standby that has not loaded its source's data.
+    pub(crate) fn is_loading(&self, reader: &Reader) -> bool {
+        self.standby_refusal(reader) == Some(StandbyRefusal::Loading)
+    }
+
     /// Whether this bug is injected: never without the feature `mutants`.
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.config.makes(bug)

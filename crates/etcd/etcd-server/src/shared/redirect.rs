@@ -6,6 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_etcd_disk::backup::Export;
 use quorate_raft::{Mono, NodeId};
 
 /// The decision, and the facts behind it.
@@ -18,6 +19,16 @@ pub(crate) struct Redirect {
     /// The member's log or state does not keep up, or did not a moment ago.
     pub(crate) lags: AtomicBool,
     pub(crate) facts: Mutex<RedirectFacts>,
+    /// The snapshots that members which have paused fetch from this one, by their numbers.
+    pub(crate) relayed_snapshots: Mutex<BTreeMap<u64, RelayedSnapshot>>,
+}
+
+/// A snapshot between two of its pages.
+#[derive(Debug)]
+pub(crate) struct RelayedSnapshot {
+    pub(crate) export: Export,
+    pub(crate) next_page: u64,
+    pub(crate) read_at: Mono,
 }
 
 /// What a member knows about its own service and that of its peers.
@@ -27,6 +38,8 @@ pub(crate) struct RedirectFacts {
     pub(crate) unable_since: Option<Mono>,
     /// When a peer was last known to serve.
     pub(crate) peer_served_at: Option<Mono>,
+    /// The last peer that said so, and that can be consulted.
+    pub(crate) consultable: Option<NodeId>,
     /// When each voter last answered.
     pub(crate) answered_at: BTreeMap<NodeId, Mono>,
     /// The peers whose addresses have no listener.

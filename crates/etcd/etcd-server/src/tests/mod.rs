@@ -21,6 +21,7 @@ mod log_side;
 mod members;
 mod migration;
 mod older_copy;
+mod paused_operator;
 mod power_cuts;
 mod purge;
 mod quota;

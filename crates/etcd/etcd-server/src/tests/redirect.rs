@@ -19,7 +19,7 @@ use super::room::{id, put, serving};
 use crate::testing::Cluster;
 
 /// Three members with client ports. The leader is the first in the list.
-fn with_ports() -> (Cluster, [usize; 3]) {
+pub(super) fn with_ports() -> (Cluster, [usize; 3]) {
     let (cluster, members) = serving(&ServerConfig::default());
     for member in members {
         cluster.handle(member).0.redirect.has_port.store(true, Relaxed);

@@ -34,7 +34,7 @@ const RESERVE: u64 = 80_000;
 /// Free bytes.
 const AMPLE: u64 = 1 << 40;
 const LOW: u64 = RESERVE + RESERVE / 2;
-const FULL: u64 = RESERVE - 1;
+pub(super) const FULL: u64 = RESERVE - 1;
 const EXHAUSTED: u64 = RESERVE / 4;
 const SPENT: u64 = 0;
 
@@ -78,7 +78,7 @@ fn is_paused(cluster: &Cluster, number: usize) -> bool {
 }
 
 /// Leaves the member so many free bytes, and waits for its pause.
-fn pause(cluster: &mut Cluster, number: usize, free_bytes: u64) {
+pub(super) fn pause(cluster: &mut Cluster, number: usize, free_bytes: u64) {
     leave(cluster, number, free_bytes);
     cluster.run_until(|cluster| is_paused(cluster, number));
 }

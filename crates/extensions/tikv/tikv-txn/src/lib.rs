@@ -94,7 +94,7 @@ pub use leader::{
 };
 pub use methods::{KvMethod, KvRequest, KvResponse, final_error};
 pub use patience::{ArchiveHold, BACKUP_WAIT_MS_MAX, LOCK_HOLD_MS_MAX, Patience, round_end};
-pub use query::{Query, QueryReply, read, read_with};
+pub use query::{Query, QueryReply, ReadBudget, read, read_with};
 pub use resolution::{Blockers, Fate, Inquiry, InquiryStep, SnapshotReader};
 pub use tables::{
     KeySpan, PARTLY_VERSIONED, REPLICATED, TABLES, bootstrap_boundaries, boundary,

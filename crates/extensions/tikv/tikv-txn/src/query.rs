@@ -22,6 +22,22 @@ pub struct Query {
     pub(crate) context: Context,
 }
 
+/// What a query may take.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadBudget {
+    /// The memory of its response.
+    pub response_bytes: usize,
+    /// The bytes that it passes over.
+    pub work_bytes: usize,
+}
+
+impl ReadBudget {
+    /// The usual budget for a response of this size.
+    pub fn of(response_bytes: usize) -> Self {
+        Self { response_bytes, work_bytes: response_bytes.saturating_mul(WORK_PER_RESPONSE_BYTE) }
+    }
+}
+
 /// The result of a query.
 #[derive(Clone, Debug)]
 pub struct QueryReply {
@@ -71,7 +87,7 @@ pub fn read(
     now_ms: u64,
     budget_bytes: usize,
 ) -> Result<QueryReply, Error> {
-    read_with(Injection::default(), query, range, view, now_ms, budget_bytes)
+    read_with(Injection::default(), query, range, view, now_ms, ReadBudget::of(budget_bytes))
 }
 
 /// As [`read`], with an injected bug.
@@ -81,10 +97,10 @@ pub fn read_with(
     range: &KeySpan,
     view: &dyn View,
     now_ms: u64,
-    budget_bytes: usize,
+    budget: ReadBudget,
 ) -> Result<QueryReply, Error> {
-    let budget = ResponseBudget::new(budget_bytes);
-    let work = WorkBudget::new(budget_bytes.saturating_mul(WORK_PER_RESPONSE_BYTE));
+    let work = WorkBudget::new(budget.work_bytes);
+    let budget = ResponseBudget::new(budget.response_bytes);
     let mut reading = Reading { view, range, context: &query.context, now_ms, bugs, budget, work };
     let result = reading.evaluate(&query.request);
     let is_over_budget = matches!(result, Err(Failure::OverBudget(_) | Failure::OverWork(_)));

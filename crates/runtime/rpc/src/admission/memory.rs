@@ -9,6 +9,7 @@
 //!
 //! Under a limit on the process's memory, the accounts share a *pool* with the connections' own
 //! buffers and with [reservations](super::Reservation), and the budget is what those leave of it.
+//! Before the pool is used up, new calls and large messages are refused on their own streams.
 //!
 //! Each account moves the sum in steps of [`STEP_BYTES`], so a small call touches no shared state.
 //!
@@ -36,6 +37,10 @@ const STEP_BYTES: usize = 16 << 10;
 pub const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The memory of an idle connection, which the pool counts and its account does not.
 pub const CONNECTION_BYTES: usize = 28 << 10;
+
+/// From so many eighths of the pool on, a response waits for its memory; and requests are refused.
+const WAITING_EIGHTHS: usize = 5;
+const REFUSING_EIGHTHS: usize = 7;
 
 /// The accounts of all connections.
 #[derive(Debug)]
@@ -158,9 +163,17 @@ impl MemoryBudget {
         (self.pool_bytes / 4 * 3).saturating_sub(self.held_bytes())
     }
 
-    /// The largest reservation that fits beside the present connections, if they hold nothing.
+    /// The largest reservation that is worth a wait beside the present connections. The calls that
+    /// wait behind it keep some memory, so it would wait for the last bytes in vain.
     pub(super) fn reservation_bytes_max(&self) -> usize {
-        (self.pool_bytes / 4 * 3).saturating_sub(self.accounts.lock().len() * CONNECTION_BYTES)
+        (self.pool_bytes / 16 * 11).saturating_sub(self.accounts.lock().len() * CONNECTION_BYTES)
+    }
+
+    /// Whether `bytes` more would fill more than so many eighths of the pool.
+    #[inline]
+    fn would_fill(&self, bytes: usize, eighths: usize) -> bool {
+        self.held_bytes() + self.reserved_bytes.load(Relaxed) + bytes
+            > self.pool_bytes / 8 * eighths
     }
 
     /// Updates the sum for one part whose size has changed.
@@ -320,6 +333,31 @@ impl MemoryAccount {
     /// Whether it holds so much that further calls alone could get its connection closed.
     pub(crate) fn is_full(&self) -> bool {
         self.held_bytes() > self.budget.bytes_max / 4 * 3
+    }
+
+    /// Whether the pool is nearly used up, and this account has more than half of an equal share.
+    #[inline]
+    pub(crate) fn exceeds_share(&self) -> bool {
+        let budget = &self.budget;
+        let share = || budget.held_bytes() / 2 / budget.accounts.lock().len().max(1);
+        self.lacks_room(0) && self.held_bytes() > share()
+    }
+
+    /// Whether `bytes` more would bring the pool close to the point at which it closes connections.
+    #[inline]
+    pub fn lacks_room(&self, bytes: usize) -> bool {
+        self.budget.would_fill(bytes, REFUSING_EIGHTHS)
+    }
+
+    /// Whether a response of `bytes` must wait for its memory, although it is quickly built.
+    #[inline]
+    pub fn must_wait(&self, bytes: usize) -> bool {
+        bytes >= STEP_BYTES && self.budget.would_fill(bytes, WAITING_EIGHTHS)
+    }
+
+    /// The largest response that may be built without a [reservation](super::Reservation).
+    pub fn unreserved_bytes_max(&self) -> usize {
+        self.budget.pool_bytes / 4
     }
 
     /// Resolves on eviction, with the bytes that it held. Only for the task that serves the

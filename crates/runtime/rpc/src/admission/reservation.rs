@@ -146,7 +146,7 @@ mod tests {
     fn reservations_charges_and_connections_share_one_pool() {
         let account = account();
         let mut first = account.reservation();
-        assert_eq!(first.try_set(6 * MB), Err(NoMemory::TooLarge(6 * MB - CONNECTION_BYTES)));
+        assert_eq!(first.try_set(6 * MB), Err(NoMemory::TooLarge(11 * MB / 2 - CONNECTION_BYTES)));
         first.try_set(4 * MB).unwrap();
         let mut charge = account.charge(MB);
         assert_eq!(account.reservation().try_set(MB), Err(NoMemory::Taken));
@@ -157,6 +157,18 @@ mod tests {
         let budget = Arc::clone(&account.budget);
         drop((first, charge, account));
         assert_eq!(budget.reserved_bytes.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn large_holders_are_refused_before_the_pool_closes_them() {
+        let account = account();
+        let light = account.budget.open(1);
+        let mut charge = account.charge(4 * MB);
+        assert!(!light.must_wait(MB / 2) && light.must_wait(MB));
+        assert!(!account.exceeds_share() && !light.lacks_room(2 * MB));
+        charge.set(7 * MB);
+        assert!(account.exceeds_share() && !account.is_evicted());
+        assert!(light.lacks_room(0) && !light.exceeds_share() && !light.must_wait(1_000));
     }
 
     #[tokio::test(start_paused = true)]

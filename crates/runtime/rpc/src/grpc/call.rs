@@ -110,12 +110,19 @@ impl GrpcCall {
     }
 
     /// Whether the call with this `message` has come back after a refusal, while the service
-    /// [redirects](crate::Service::redirects). If not, it counts as refused from now on.
-    pub fn has_come_back(&self, message: &[u8]) -> bool {
+    /// [redirects](crate::Service::redirects). If not, it counts as refused from now on. If its
+    /// client `retries` a failure, the further attempts on this connection have come back too.
+    pub fn has_come_back(&self, message: &[u8], retries: bool) -> bool {
         let connection = self.connection();
         let call = (connection.info.remote.map(|it| it.ip()), self.method().path, message);
         let mut refused = connection.transport.refused_calls.lock();
-        refused.take_or_insert(call, self.deadline.0, tokio::time::Instant::now())
+        let retries_on = retries.then_some(connection.id);
+        refused.take_or_insert(call, self.deadline.0, retries_on, tokio::time::Instant::now())
+    }
+
+    /// The time until its deadline, if it has one.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.deadline.0.map(|deadline| deadline.duration_since(tokio::time::Instant::now()))
     }
 
     /// Takes the messages of a client that streams. A handler that queues them charges them itself.

@@ -23,6 +23,7 @@ use crate::{
     ClientConnection, RequestBody, ServiceLimits,
     admission::{Charge, Claimant, MemoryAccount, Permit, Principal, SMALL_BYTES},
     metrics::MethodMetrics,
+    transport::SMALL_MESSAGE_BYTES_MAX,
 };
 
 /// Flag and length before each message.
@@ -190,6 +191,13 @@ impl MessageReader {
         std::mem::replace(self, empty)
     }
 
+    /// Whether the rest of a large message would get connections closed.
+    fn lacks_room(&self) -> bool {
+        let missing_bytes = self.deframer.missing_bytes();
+        self.deframer.len() + missing_bytes > SMALL_MESSAGE_BYTES_MAX
+            && self.connection.account.lacks_room(missing_bytes)
+    }
+
     /// Whether the budget allows keeping an incomplete message. Calls do not wait for the budget:
     /// they could all wait, each holding a part of it.
     fn keeps_part(&mut self) -> bool {
@@ -256,6 +264,10 @@ impl MessageReader {
                     return Poll::Ready(Some(checked.map(|()| message)));
                 }
                 Ok(None) if self.ended => return Poll::Ready(None),
+                Ok(None) if self.lacks_room() => {
+                    self.close();
+                    return Poll::Ready(Some(Err(self.connection.transport.lacks_memory())));
+                }
                 Ok(None) if self.keeps_part() => {}
                 Ok(None) => {
                     self.ended = true;

@@ -24,6 +24,7 @@ use tokio::{
 use super::{
     drain::{DRAIN_PERIOD, Unanswered},
     hangup,
+    head_charge::{HTTP1_BUFFER_BYTES, HeadCharge},
     http2::{self, Closing},
     io::CountedIo,
     protocol_detect::{self, Protocol},
@@ -37,8 +38,6 @@ use crate::{
     metrics::Gauge, spread::Lender,
 };
 
-/// The read buffer of an HTTP/1.1 connection, which must hold a request's whole head.
-const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
 /// The maximum number of headers in a request.
 const HTTP1_HEADERS_MAX: usize = 1000;
 
@@ -88,18 +87,19 @@ impl Server {
                 let dispatcher = self.router.connect(&connection, slot);
                 let io = CountedIo::new(stream, first, metrics);
                 let (io, mut input) = hangup::watched(io);
+                let head = HeadCharge::new(&connection.account);
                 let lingers = tokio::select! {
                     // The client must see a lost connection, not ended calls: only then it resumes
                     // its streams.
                     biased;
                     () = evicted(&connection) => false,
-                    lingers = self.serve_http1(&dispatcher, io, stop) => lingers,
-                    left = input.left(self.transport.limits.idle_wait) => {
+                    lingers = self.serve_http1(&dispatcher, io, &head, stop) => lingers,
+                    left = input.left(self.transport.limits.idle_wait, &head) => {
                         log_end(left);
                         false
                     }
                 };
-                drop(dispatcher);
+                drop((head, dispatcher));
                 drop(connection);
                 if lingers {
                     input.linger().await;
@@ -154,6 +154,7 @@ impl Server {
         &self,
         dispatcher: &Dispatcher<'_>,
         io: Box<dyn ClientSocket>,
+        head: &HeadCharge,
         mut stop: watch::Receiver<bool>,
     ) -> bool {
         let asked = Notify::new();
@@ -162,6 +163,7 @@ impl Server {
         let unanswered = Mutex::new(None);
         let service = service_fn(|request: Request<Incoming>| {
             asked.notify_one();
+            head.expect_head(false);
             let mut dispatched = dispatcher.http(request.map(RequestBody::new));
             *unanswered.lock() = dispatched.is_awaited.then(|| self.unanswered.clone());
             async move {
@@ -170,6 +172,7 @@ impl Server {
                 // The end of a streamed body is not seen here, so its connection stays busy.
                 dispatcher
                     .set_busy(task.is_some() || matches!(response.body(), ReplyBody::Stream(_)));
+                head.expect_head(task.is_none());
                 *upgrade.lock() = task;
                 Ok::<_, Infallible>(response)
             }

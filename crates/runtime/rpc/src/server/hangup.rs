@@ -15,6 +15,7 @@ use tokio::{
 };
 
 use super::{
+    head_charge::HeadCharge,
     http2::{FAULT_LINGER, LINGER},
     tls::ClientSocket,
 };
@@ -43,11 +44,12 @@ where
 
 impl<T: AsyncRead> Input<T> {
     /// Resolves when the client has left, or when its input has not been read for `idle_wait`.
-    pub(super) async fn left(&mut self, idle_wait: Duration) -> io::Result<()> {
+    pub(super) async fn left(&mut self, idle_wait: Duration, head: &HeadCharge) -> io::Result<()> {
         while let (Some(ahead), piece @ [_, ..]) = (&mut self.ahead, self.reader.fill_buf().await?)
         {
             let passed = timeout(idle_wait, ahead.write(piece)).await??;
             self.reader.consume(passed);
+            head.add(passed);
         }
         self.ahead = None;
         sleep(HALF_CLOSED_WAIT).await;

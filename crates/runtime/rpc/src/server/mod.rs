@@ -13,6 +13,7 @@
 mod connection;
 mod drain;
 mod hangup;
+mod head_charge;
 mod http2;
 mod io;
 mod listen;

@@ -180,6 +180,9 @@ impl Dispatcher<'_> {
         if self.connection.account.is_full() {
             return Err(holds_too_much(self.connection));
         }
+        if self.connection.account.exceeds_share() {
+            return Err(self.connection.transport.lacks_memory());
+        }
         let request = CallRequest { metadata: Arc::clone(&head.headers), timeout, body };
         let spec = &route.method.spec;
         self.connection.activity.count_request(Some(spec.path), &head.headers);

@@ -10,7 +10,7 @@ mod tests;
 
 use quorate_duties::Feature;
 use quorate_etcd_api::{CONNECTION_BYTES, Limits};
-use quorate_etcd_kv::{Budget, watch::WatchLimits};
+use quorate_etcd_kv::{Budget, auth::AUTH_BYTES_MAX, watch::WatchLimits};
 
 use self::ledger::{Claim, divide, total};
 use super::{CacheBudget, ServerConfig};
@@ -33,6 +33,8 @@ const MEMTABLES_PER_ENGINE: usize = 3;
 /// A leader's entries pass this many queues of one size: proposed, forwarded, uncommitted and
 /// unapplied. A follower's pass fewer.
 const QUEUES: usize = 4;
+/// Where the queues of a store get less, the pool bounds the writes to both engines together.
+const QUEUE_BYTES_MIN: usize = 2 * MIB;
 /// Large responses from memory and those from the disk each have their bound, and half as much for
 /// long reads whose responses are not large yet.
 const ANSWER_BOUNDS: usize = 3;
@@ -43,6 +45,8 @@ const DELETION_PARTS: usize = 2;
 /// The memory of an event that a deletion lists, and that of a lease.
 const EVENT_BYTES: usize = 256;
 const LEASE_BYTES: usize = 160;
+/// A permission is held as its record, as readable keys, as writable keys, and in merged grants.
+const AUTH_COPIES: usize = 4;
 /// Under any limit there is room for this many of the largest requests to wait, and as many to
 /// arrive.
 const WAITING_REQUESTS_MIN: usize = 4;
@@ -65,6 +69,7 @@ struct Parts<T> {
     deletion: T,
     feed: T,
     leases: T,
+    users: T,
     queues: T,
     answers: T,
     pool: T,
@@ -74,11 +79,11 @@ struct Parts<T> {
 macro_rules! as_array {
     ($($part:ident),*) => {
         impl<T> Parts<T> {
-            fn into_array(self) -> [T; 15] {
+            fn into_array(self) -> [T; 16] {
                 [$(self.$part),*]
             }
 
-            fn from_array([$($part),*]: [T; 15]) -> Self {
+            fn from_array([$($part),*]: [T; 16]) -> Self {
                 Self { $($part),* }
             }
         }
@@ -87,7 +92,7 @@ macro_rules! as_array {
 
 as_array! {
     threads, readers, block_caches, memtables, key_cache, counts, watches, raft_log,
-    flight_recorder, deletion, feed, leases, queues, answers, pool
+    flight_recorder, deletion, feed, leases, users, queues, answers, pool
 }
 
 fn size(bytes: u64) -> usize {
@@ -172,8 +177,9 @@ impl ServerConfig {
             deletion: claim(MIB, DELETION_PARTS * store.deletion_part_bytes, 6),
             feed: unless_set(self.feed_buffer_bytes, usual.feed_buffer_bytes, 1, feed),
             leases: claim(MIB, limits.leases_max.saturating_mul(LEASE_BYTES), 10),
+            users: claim(MIB, AUTH_COPIES * AUTH_BYTES_MAX, 8),
             // The least is a leader's window, and one message beyond it.
-            queues: claim(QUEUES * 2 * MIB, QUEUES * 128 * MIB, 28),
+            queues: claim(QUEUES * QUEUE_BYTES_MIN, engines * QUEUES * 128 * MIB, 28 * engines),
             answers: unless_set(
                 size(limits.answer_bytes_max),
                 answers,
@@ -208,7 +214,7 @@ impl ServerConfig {
             watches: parts.watches,
             raft_log: parts.raft_log,
             flight_recorder: parts.flight_recorder,
-            queue: parts.queues / QUEUES,
+            queue: (parts.queues / engines / QUEUES).max(QUEUE_BYTES_MIN),
         };
         if self.memtable_bytes != usual.memtable_bytes {
             budget.memtable = budget.memtable.max(self.memtable_bytes);
@@ -219,6 +225,7 @@ impl ServerConfig {
         self.cache_budget = budget;
         lower(&mut self.feed_buffer_bytes, usual.feed_buffer_bytes, parts.feed);
         lower(&mut self.limits.leases_max, usual.limits.leases_max, parts.leases / LEASE_BYTES);
+        self.limits.auth_bytes_max = self.limits.auth_bytes_max.min(parts.users / AUTH_COPIES);
         self.limits.proposal_bytes_max = self.limits.proposal_bytes_max.min(budget.queue as u64);
         let store = &mut self.store_limits;
         // An apply batch goes into the memtable whole, however full that is.

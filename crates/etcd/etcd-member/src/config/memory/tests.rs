@@ -39,6 +39,7 @@ fn peak_bytes(config: &ServerConfig, cores: usize) -> usize {
         config.feed_buffer_bytes + limits.leases_max * LEASE_BYTES,
         size(node.cache_bytes_max + as_follower.max(as_leader) + 2 * node.apply_bytes_max),
         2 * (size(limits.answer_bytes_max) + size(limits.long_reads_max) * LONG_READ_BYTES),
+        AUTH_COPIES * limits.auth_bytes_max,
         limits.pool_bytes,
     ])
 }

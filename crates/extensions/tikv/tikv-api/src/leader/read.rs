@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_rpc::admission::MemoryAccount;
 use quorate_tikv_store::{RegionError, RegionRoute, RegionView};
-use quorate_tikv_txn::{KvMethod, KvResponse, Query};
+use quorate_tikv_txn::{KvMethod, KvResponse, Query, ReadBudget};
 use tokio::sync::oneshot;
 
 use super::{ELECTIONS_PER_REQUEST_MAX, Leadership, is_outdated};
@@ -56,20 +56,21 @@ impl TikvStore {
         let method = query.request().method();
         let now_ms = self.agent.ttl_read_ms();
         let bugs = self.config.bugs;
-        let evaluate = move |budget_bytes| {
+        let evaluate = move |budget| {
             let span = span_of(&view.region);
-            quorate_tikv_txn::read_with(bugs, &query, &span, &*view.view, now_ms, budget_bytes)
-                .map_err(|error| {
+            quorate_tikv_txn::read_with(bugs, &query, &span, &*view.view, now_ms, budget).map_err(
+                |error| {
                     tracing::debug!(region = %view.region.id, %error, "a read failed");
                     RegionError::Damaged
-                })
+                },
+            )
         };
         // These read a whole range for a small answer.
         if !matches!(
             method,
             KvMethod::RawChecksum | KvMethod::ScanLock | KvMethod::MvccGetByStartTs
         ) {
-            let reply = evaluate(INLINE_RESPONSE_BYTES_MAX)?;
+            let reply = evaluate(ReadBudget::of(INLINE_RESPONSE_BYTES_MAX))?;
             if !reply.is_over_budget {
                 return Ok(reply.response);
             }
@@ -77,8 +78,23 @@ impl TikvStore {
         let principal = account.map_or_default(|account| account.principal());
         let account = account.cloned();
         let long = move || {
-            let response = evaluate(RESPONSE_BYTES_MAX)?.response;
-            Ok((account.map(|account| account.charge(response.encoded_len())), response))
+            let usual = ReadBudget::of(RESPONSE_BYTES_MAX);
+            let Some(account) = account else { return Ok((None, evaluate(usual)?.response)) };
+            let response_bytes = usual.response_bytes.min(account.unreserved_bytes_max());
+            let reply = evaluate(ReadBudget { response_bytes, ..usual })?;
+            let bytes = reply.response.encoded_len();
+            if reply.is_over_budget && response_bytes < usual.response_bytes {
+                let refusal = method.refusal(format_args!(
+                    "the request reads too much, or its response needs more than the \
+                     {response_bytes} bytes that the memory limit leaves for one: ask for fewer \
+                     keys, or give the store more memory"
+                ));
+                return Ok((None, refusal));
+            }
+            if account.lacks_room(bytes) {
+                return Err(RegionError::Overloaded);
+            }
+            Ok((Some(account.charge(bytes)), reply.response))
         };
         let scan = Box::pin(offload_for(&*self.config.scans, principal, long));
         let (_charge, response) = scan.await.unwrap_or(Err(RegionError::Overloaded))?;

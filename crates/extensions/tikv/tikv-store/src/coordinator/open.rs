@@ -157,7 +157,7 @@ fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> Node
         request_timeout_ns: 1 << 60,
         // The inbox bounds requests, and the throttle holds them back while the engine lags.
         apply_lag_max: u64::MAX,
-        apply_bytes_max: 8 << 20,
+        apply_bytes_max: (config.request_bytes_max as u64).min(8 << 20),
         cache_bytes_max: config.entry_cache_bytes_max,
         node_of: |member| ReplicaId::from(member).store().node(),
         wakes_per_heartbeat: Some(config.wakes_per_heartbeat),

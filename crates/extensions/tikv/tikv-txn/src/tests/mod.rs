@@ -122,7 +122,14 @@ impl Region {
                 let view = self.engine.view().unwrap();
                 query.check_safe_point(self.safe_point)?;
                 let Self { bugs, now_ms, budget_bytes, .. } = *self;
-                let reply = read_with(bugs, &query, &self.range, &*view, now_ms, budget_bytes);
+                let reply = read_with(
+                    bugs,
+                    &query,
+                    &self.range,
+                    &*view,
+                    now_ms,
+                    ReadBudget::of(budget_bytes),
+                );
                 Err(Box::new(reply.unwrap().response))
             }
             CheckedRequest::Write(mut command) => {
