@@ -51,8 +51,9 @@ const TEXT_TESTS: [&str; 8] = [
 /// The file with the texts of etcd and of earlier releases.
 const CAUSES: &str = "crates/etcd/etcd-client/src/cause.rs";
 
-/// Examples that measure in real time, and that no test runs.
-const REAL_TIME_BENCHMARKS: [&str; 1] = ["crates/extensions/tikv/tikv-pd/examples/failover.rs"];
+/// Examples whose subject is real time: a benchmark, and the lifetime of a lock.
+const REAL_TIME_EXAMPLES: [&str; 2] =
+    ["crates/extensions/tikv/tikv-pd/examples/failover.rs", "crates/quorate/examples/lock.rs"];
 
 /// Words that mark something unfinished, in comments too.
 const MARKS: [&str; 3] = ["TODO", "FIXME", "XXX"];
@@ -71,7 +72,7 @@ fn problems(source: &Source) -> Vec<String> {
     problems.extend(head_problem(source));
     problems.extend(words(&source.path, &source.shipped(), &NOWHERE));
     problems.extend(words(&source.path, &source.tests(), &NOWHERE));
-    if !REAL_TIME_BENCHMARKS.contains(&source.path.as_str()) {
+    if !REAL_TIME_EXAMPLES.contains(&source.path.as_str()) {
         problems.extend(words(&source.path, &source.tests(), &NOT_IN_TESTS));
     }
     problems.extend(text_decisions(source));

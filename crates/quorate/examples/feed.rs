@@ -1,9 +1,8 @@
 //! A feed of changes: a subscriber follows a group, and notices when the group is rolled back.
 //!
 //! The state machine keeps its newest changes, so any member can serve the feed, and a subscriber
-//! can go on at another member. A subscriber holds a cursor, which identifies the whole history
-//! that it has seen. If the group's history does not contain that cursor, the subscriber begins
-//! anew.
+//! can go on at another member. Its cursor is the index of the last change that it has seen, and no
+//! index is used twice. If the group's history lacks that change, the subscriber begins anew.
 //!
 //! ```sh
 //! cargo run -p quorate --example feed
@@ -25,13 +24,9 @@ const CHANGES_MAX: usize = 1_000;
 /// The longest pause while a recovery replaces the replica.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The index of a change. It names a whole history, since no rollback, restore or forced cluster
-/// gives an index out again.
-type Cursor = u64;
-
 #[derive(Clone, Serialize, Deserialize)]
 struct Change {
-    follows: Cursor,
+    follows: u64,
     key: String,
     value: u64,
 }
@@ -40,7 +35,7 @@ struct Change {
 struct Store {
     values: BTreeMap<String, u64>,
     changes: VecDeque<Change>,
-    newest: Cursor,
+    newest: u64,
 }
 
 impl Machine for Store {
@@ -70,7 +65,7 @@ enum Update {
 
 impl Store {
     /// The update that takes a subscriber from `cursor` to the newest change, if it is not there.
-    fn since(&self, cursor: Cursor) -> Option<(Update, Cursor)> {
+    fn since(&self, cursor: u64) -> Option<(Update, u64)> {
         let update = match self.changes.iter().rposition(|change| change.follows == cursor) {
             _ if cursor == self.newest => return None,
             Some(first) => Update::Changes(self.changes.range(first..).cloned().collect()),
@@ -80,40 +75,23 @@ impl Store {
     }
 }
 
-/// Waits for the first update after `cursor`.
-async fn next_update(member: &Replica<Store>, cursor: Cursor) -> Result<(Update, Cursor), Error> {
-    loop {
+/// Waits for the next update, prints it, and advances `cursor` past it.
+async fn follow(member: &Replica<Store>, cursor: &mut u64) -> Result<(), BoxError> {
+    let is_here = || member.group_status(GROUP).is_some_and(|it| it.members.contains(&member.id()));
+    let (update, newest) = loop {
         // A recovery ends the group's handles, so each attempt takes one.
         let attempt = async {
             let store = member.replica::<Store>(GROUP).await?;
-            loop {
-                let applied = store.applied();
-                // A local read at a member that lags would look like a rollback.
-                if let Some(found) = store.read(|store| store.since(cursor)).await? {
-                    return Ok(found);
-                }
-                store.read(|_| ()).after(applied + 1).await?;
-            }
+            store.wait_until(|store| store.since(*cursor)).await
         };
         match attempt.await {
-            // The group is idle, has no leader, or is being recovered.
-            Err(Error::Timeout | Error::NoLeader | Error::Unknown(_)) => {}
-            Err(Error::NotHere) if is_placed_here(member) => {
+            Err(error) if error.is_transient() || (error == Error::NotHere && is_here()) => {
                 // The steps of a recovery are entries of group 0.
                 _ = member.read(|_| ()).after(member.applied() + 1).timeout(PAUSE).await;
             }
-            outcome => return outcome,
+            outcome => break outcome?,
         }
-    }
-}
-
-fn is_placed_here(member: &Replica<Store>) -> bool {
-    member.group_status(GROUP).is_some_and(|status| status.members.contains(&member.id()))
-}
-
-/// Prints the next update, and advances `cursor` past it.
-async fn follow(member: &Replica<Store>, cursor: &mut Cursor) -> Result<(), BoxError> {
-    let (update, newest) = next_update(member, *cursor).await?;
+    };
     *cursor = newest;
     match update {
         Update::Changes(changes) => {
@@ -144,7 +122,7 @@ async fn main() -> Result<(), BoxError> {
     };
 
     // Each time, the subscriber is already waiting when the group changes.
-    let cursor = &mut Cursor::default();
+    let cursor = &mut 0;
     tokio::try_join!(follow(&member, cursor), set("apples", 3))?;
     store().await?.backup(&backup).await?;
     tokio::try_join!(follow(&member, cursor), set("pears", 5))?;

@@ -51,31 +51,29 @@ impl Machine for Store {
     }
 }
 
-/// Answers one line. Reads are linearizable: they see every acknowledged write.
-async fn answer(store: &Replica<Store>, line: &str) -> Result<String, quorate::Error> {
-    let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
-    let (key, value) = rest.split_once(' ').unwrap_or((rest, ""));
-    let key = key.to_owned();
-    let value = value.to_owned();
-    let command = match verb {
-        "get" => return store.read(|store| format!("{:?}", store.0.get(&key))).await,
-        "scan" => return store.read(|store| format!("{:?}", store.0.range(key..))).await,
-        "set" => Command::Set(key, value),
-        "delete" => Command::Delete(key),
-        "set-if-not-exists" => Command::SetIfNotExists(key, value),
-        "delete-if-equals" => Command::DeleteIfEquals(key, value),
-        _ => return Ok(format!("there is no command {verb:?}")),
-    };
-    Ok(if store.propose(&command).await? { "ok" } else { "no" }.to_owned())
-}
-
-/// Serves one client, line by line.
+/// Serves one client, line by line. Reads see every acknowledged write, and the session applies
+/// each write once, also if the leader fails meanwhile.
 async fn serve(store: Replica<Store>, client: TcpStream) -> io::Result<()> {
     let (from, mut to) = client.into_split();
     let mut lines = BufReader::new(from).lines();
+    let mut session = store.session();
     while let Some(line) = lines.next_line().await? {
-        let line = answer(&store, &line).await.unwrap_or_else(|error| format!("error: {error}"));
-        to.write_all((line + "\n").as_bytes()).await?;
+        let mut words = line.splitn(3, ' ').map(str::to_owned);
+        let [verb, key, value] = [(); 3].map(|()| words.next().unwrap_or_default());
+        let mut write = async |command| {
+            session.propose(&command).await.map(|done| if done { "ok" } else { "no" }.to_owned())
+        };
+        let answer = match verb.as_str() {
+            "get" => store.read(|store| format!("{:?}", store.0.get(&key))).await,
+            "scan" => store.read(|store| format!("{:?}", store.0.range(key..))).await,
+            "set" => write(Command::Set(key, value)).await,
+            "delete" => write(Command::Delete(key)).await,
+            "set-if-not-exists" => write(Command::SetIfNotExists(key, value)).await,
+            "delete-if-equals" => write(Command::DeleteIfEquals(key, value)).await,
+            _ => Ok(format!("there is no command {verb:?}")),
+        };
+        let answer = answer.unwrap_or_else(|error| format!("error: {error}"));
+        to.write_all((answer + "\n").as_bytes()).await?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A lock service with fencing: every grant carries a token greater than all earlier ones.
+//! A lock service with expiry and fencing: each grant has a token greater than all earlier ones.
 //!
 //! ```sh
 //! cargo run -p quorate --example lock
@@ -6,24 +6,25 @@
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use quorate::{Batch, BoxError, Config, Machine, MessagePack, Start};
+use quorate::{Batch, BoxError, Config, Error, Machine, MessagePack, Replica, Start};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
 enum Command {
-    Acquire { lock: String, owner: String },
-    Release { lock: String, token: u64 },
+    Acquire(String),
+    /// Releases the locks whose tokens are at most this one.
+    Expire(u64),
 }
 
-/// The owner and the fencing token of each held lock.
+/// The fencing token of each held lock.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Locks(BTreeMap<String, (String, u64)>);
+struct Locks(BTreeMap<String, u64>);
 
 impl Machine for Locks {
     type Command = Command;
-    /// The token, if the lock was granted or released.
+    /// The token, if the lock was granted.
     type Answer = Option<u64>;
     type Codec = MessagePack;
     type Snapshot = Self;
@@ -31,52 +32,49 @@ impl Machine for Locks {
     fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<Option<u64>>, BoxError> {
         Ok(batch.map(|index, command| match command {
             // The command's index is the token: it is unique, and later grants have greater ones.
-            Command::Acquire { lock, owner } => {
-                let (holder, token) = self.0.entry(lock).or_insert((owner.clone(), index));
-                (*holder == owner).then_some(*token)
-            }
-            Command::Release { lock, token } => {
-                self.0.get(&lock).filter(|(_, held)| *held == token)?;
-                self.0.remove(&lock).map(|_| token)
+            Command::Acquire(it) => (*self.0.entry(it).or_insert(index) == index).then_some(index),
+            Command::Expire(newest) => {
+                self.0.retain(|_, token| *token > newest);
+                None
             }
         }))
     }
 }
 
-/// The resource that the lock protects. It remembers the greatest token that it has seen and
-/// refuses older ones, so a holder that was paused while its lock passed to another owner can do no
-/// harm. Without this check a lock does not guarantee mutual exclusion.
-#[derive(Default)]
-struct Printer(u64);
-
-impl Printer {
-    fn print(&mut self, token: u64, page: &str) -> String {
-        if token < self.0 {
-            return format!("{page}: refused, token {token} is older than {}", self.0);
-        }
-        self.0 = token;
-        format!("{page}: printed with token {token}")
+/// Expires each lock after one to two seconds. A new leader begins the count anew.
+async fn expire(locks: &Replica<Locks>) -> Result<(), Error> {
+    let mut session = locks.session();
+    loop {
+        let newest = locks.wait_until(|locks| locks.0.values().max().copied()).await?;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        session.propose(&Command::Expire(newest)).await?;
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let directory = tempfile::tempdir()?;
     let config = Config::founder(directory.path(), 1, [(1, "127.0.0.1:7121")]);
     let locks = config.open(Start::Found, Locks::default()).await?;
-    let acquire = |owner: &str| {
-        locks.propose(&Command::Acquire { lock: "printer".into(), owner: owner.into() })
+    let acquire = async || locks.session().propose(&Command::Acquire("printer".into())).await;
+    // The printer refuses tokens below the greatest that it has seen, so a holder whose lock has
+    // expired can do no harm. Without this check a lock does not guarantee mutual exclusion.
+    let mut greatest = 0;
+    let mut print = |token: u64, page: &str| {
+        greatest = token.max(greatest);
+        println!("{page}: {}", if token == greatest { "printed" } else { "refused" });
     };
-    let mut printer = Printer::default();
+    let ann = acquire().await?.ok_or("the lock is held")?;
+    println!("ben gets {:?} while ann has it", acquire().await?);
+    print(ann, "ann's page");
 
-    let ann = acquire("ann").await?.ok_or("the lock was not granted")?;
-    println!("ben gets {:?} while ann has it", acquire("ben").await?);
-    println!("{}", printer.print(ann, "ann's page"));
-
-    // Ann stalls. An operator releases her lock, and Ben acquires it.
-    locks.propose(&Command::Release { lock: "printer".into(), token: ann }).await?;
-    let ben = acquire("ben").await?.ok_or("the lock was not granted")?;
-    println!("{}", printer.print(ben, "ben's page"));
-    println!("{}", printer.print(ann, "ann's late page"));
+    // Ann stalls, and Ben waits. A service runs `while_leading` on each member, all the time.
+    let expiry = locks.while_leading(|| expire(&locks));
+    tokio::select! {
+        failed = expiry => failed??,
+        free = locks.wait_until(|locks| locks.0.is_empty().then_some(())) => free?,
+    }
+    print(acquire().await?.ok_or("the lock is held")?, "ben's page");
+    print(ann, "ann's late page");
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! The library's errors.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use anyhow::anyhow;
 use quorate_host::{AlreadyBootstrapped, DataDirError, OldCopy, StartError};
 use quorate_node::ProposeError;
 
-use crate::fatal::{FatalKind, MachineCall, Panic};
+use crate::fatal::{FatalKind, MachineCall, Panic, origin};
 
 /// The advice in errors about a member whose files are lost.
 pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on another member, and \
@@ -18,10 +18,22 @@ pub(crate) fn refill_advice(group: quorate_raft::GroupId) -> &'static str {
 }
 
 /// The reason why a member did not start, or ended by itself. Its text names the operation, the
-/// place and the value concerned, followed by the causes.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{:#}", .0.cause)]
+/// place and the value concerned, followed by the causes. Its `source` is the error with which the
+/// failure began, such as your state machine's or an `io::Error`.
+#[derive(Clone, Debug)]
 pub struct FatalError(Arc<Failure>);
+
+impl fmt::Display for FatalError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:#}", self.0.cause)
+    }
+}
+
+impl std::error::Error for FatalError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        origin(&self.0.cause)
+    }
+}
 
 #[derive(Debug)]
 struct Failure {
@@ -105,11 +117,12 @@ pub enum Error {
     /// done.
     #[error("the command is too large")]
     TooLarge,
-    /// The command's outcome is unknown: its leader lost leadership, or a snapshot superseded it.
+    /// The command's outcome is unknown: its leader lost leadership, a snapshot superseded it, or
+    /// this member ended before it had the answer.
     #[error("outcome unknown: {0}")]
     Unknown(&'static str),
-    /// This member has ended, or is ending. A command's outcome is unknown.
-    #[error("the member has ended")]
+    /// This member has ended, or is stopping. Nothing was done.
+    #[error("the member has ended, or is stopping")]
     Stopped,
     /// The disk of this member failed. Nothing was done.
     #[error("the disk of this member has failed")]
@@ -200,12 +213,33 @@ impl Error {
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
             Self::OlderRelease | Self::NotHere | Self::GroupLost | Self::DiskFull => true,
             Self::VersionNotRaised(_) | Self::OlderProgram(_) | Self::UnreadableCommand(_) => true,
+            Self::Stopped => true,
             Self::AlreadyApplied => false,
-            Self::Timeout | Self::Unknown(_) | Self::Stopped | Self::GroupFailed => false,
+            Self::Timeout | Self::Unknown(_) | Self::GroupFailed => false,
             Self::SessionExpired | Self::AnswerLost | Self::GroupRemoved => false,
         }
     }
+
+    /// Whether the cause usually passes by itself, so that the call may succeed at this member
+    /// later. A command is safe to repeat if the error [has no effect](Self::has_no_effect), or in
+    /// a session. A [`Session`](crate::Session) repeats it by itself.
+    pub fn is_transient(self) -> bool {
+        matches!(self, Self::Timeout | Self::NoLeader | Self::Overloaded | Self::Unknown(_))
+    }
+
+    /// This error of a wait, for a call that has begun a change.
+    pub(crate) fn after_change(self) -> Self {
+        if self == Self::Stopped { ENDED_MEANWHILE } else { self }
+    }
+
+    /// The error of a request to the host that changes nothing.
+    pub(crate) fn of_read(error: quorate_host::Error) -> Self {
+        if error == quorate_host::Error::Stopped { Self::Stopped } else { error.into() }
+    }
 }
+
+/// The error of a command or a change that was pending at the end of its member.
+pub(crate) const ENDED_MEANWHILE: Error = Error::Unknown("the member has ended meanwhile");
 
 #[doc(hidden)]
 impl From<quorate_host::Error> for Error {
@@ -226,7 +260,7 @@ impl From<quorate_host::Error> for Error {
             quorate_host::Error::MachineClosed => Self::Unknown("the group has moved away"),
             quorate_host::Error::NoMachine => Self::NotHere,
             // `quorate_host::Error` may gain variants.
-            quorate_host::Error::Stopped | _ => Self::Stopped,
+            quorate_host::Error::Stopped | _ => ENDED_MEANWHILE,
         }
     }
 }

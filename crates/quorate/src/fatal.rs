@@ -46,12 +46,15 @@ pub enum FatalKind {
 impl FatalKind {
     /// An error of this kind.
     pub(crate) fn error(self, text: impl fmt::Display) -> anyhow::Error {
-        Classified { kind: self, text: text.to_string() }.into()
+        Classified { kind: self, text: text.to_string(), cause: None }.into()
     }
 
     /// Gives `error` this kind, unless one of its causes has a kind.
     pub(crate) fn or(self, error: anyhow::Error) -> anyhow::Error {
-        if Self::stated(&error).is_some() { error } else { self.error(format!("{error:#}")) }
+        if Self::stated(&error).is_some() {
+            return error;
+        }
+        Classified { kind: self, text: format!("{error:#}"), cause: Some(error) }.into()
     }
 
     pub(crate) fn of(error: &anyhow::Error) -> Self {
@@ -91,7 +94,25 @@ impl FatalKind {
 struct Classified {
     kind: FatalKind,
     text: String,
+    /// The error that `text` was made from.
+    cause: Option<anyhow::Error>,
 }
+
+/// The error with which `error` began, if that is another one. A program's has its own type.
+pub(crate) fn origin(error: &anyhow::Error) -> Option<&(dyn std::error::Error + 'static)> {
+    if let Some(Classified { cause: Some(cause), .. }) = error.downcast_ref() {
+        return origin(cause).or_else(|| Some(cause.root_cause()));
+    }
+    if let Some(boxed) = error.downcast_ref::<BoxError>() {
+        return Some(&**boxed);
+    }
+    error.chain().find(|it| it.is::<io::Error>()).or_else(|| error.chain().skip(1).last())
+}
+
+/// The end of a restore that a stop has interrupted. It is no failure of the member.
+#[derive(Debug, thiserror::Error)]
+#[error("the member is stopping")]
+pub(crate) struct Cancelled;
 
 /// A caught panic, with its message.
 #[derive(Debug, thiserror::Error)]

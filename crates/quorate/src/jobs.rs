@@ -56,6 +56,8 @@ impl JobPool {
 
 impl Jobs for JobPool {
     fn run(&self, name: &'static str, job: Job) -> io::Result<()> {
+        let span = tracing::Span::current();
+        let job = Box::new(move || span.in_scope(job));
         let mut kinds = self.0.lock();
         let kind = kinds.entry(name).or_default();
         if kind.threads >= JOB_THREADS_MAX {

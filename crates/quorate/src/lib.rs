@@ -47,8 +47,8 @@
 //! ## What can fail
 //!
 //! Each [`Error`] says whether the command is certain to have no effect. A timeout is not a
-//! rejection: the command may still be applied later. Where that matters, propose it in a
-//! [session](Proposal::session), which makes retries safe.
+//! rejection: the command may still be applied later. Where that matters, propose it through a
+//! [`Session`], which repeats it safely.
 //!
 //! A disk failure ends the member, which neither retries nor guesses what was written. Your program
 //! keeps running. So await [`Member::ended`] alongside your own work, print the error from
@@ -64,6 +64,7 @@
 //!
 //! | Need | Start at |
 //! |---|---|
+//! | timers, or waiting for a change | [`Member::while_leading`], [`Replica::wait_until`] |
 //! | a large state, or one in a database | [`Machine`], [`AsyncMachine`] |
 //! | the log in another database | [`LogStorage`] |
 //! | a new release of your program | [`Machine::VERSION`], [`Member::raise_version`] |
@@ -76,6 +77,7 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod causes;
 mod codec;
 mod command;
 mod config;
@@ -89,6 +91,7 @@ pub mod guide;
 #[cfg(all(doctest, feature = "serde"))]
 #[doc = include_str!("../guide/embed-deploys.md")]
 mod guide_deploys {}
+mod histogram;
 mod jobs;
 mod log;
 mod machine;
@@ -121,7 +124,7 @@ pub use member::{
     MetricKind, MetricSample, PeerLag, Recovery, RecoveryError, ReplicaState, RequestId,
     StateComparison, Subscription, Versions,
 };
-pub use replica::{PendingRead, Proposal, Replica, Start};
+pub use replica::{PendingRead, Proposal, Replica, Session, Start};
 pub use startup::{BackupInfo, RestoreOptions};
 #[cfg(feature = "tls")]
 pub use transport::TlsFiles;

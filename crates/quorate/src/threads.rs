@@ -28,7 +28,7 @@ use quorate_vfs::RealVfs;
 use crate::{
     Config, FatalError, FatalKind, Member, StateMachine,
     error::REPLACE_ADVICE,
-    fatal::catch,
+    fatal::{Cancelled, catch},
     jobs::{JobPool, machine_thread},
     process::Process,
     replicated::Replicated,
@@ -83,6 +83,7 @@ type Handles = RefCell<Option<Vec<JoinHandle<()>>>>;
 
 /// Starts a member.
 pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Result<Member<M>> {
+    let _span = tracing::error_span!("start", member = config.me).entered();
     startup::check_bootstrapped_once(config)?;
     let link = transport::open(config).map_err(|error| FatalKind::Config.or(error))?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
@@ -112,6 +113,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
             let began = Instant::now();
             process.tick()?;
             process.look_for_old_cluster(&link)?;
+            process.probe_leaders();
             link.tick();
             add_appliers(&process, &mut appliers.lock())?;
             let rests = process.group_count() > 1;
@@ -186,6 +188,7 @@ impl Threads {
         mut apply: ApplyLoop<Replicated<M>>,
     ) -> anyhow::Result<()> {
         self.spawn("apply", move || {
+            let _span = apply.machine().span().clone().entered();
             loop {
                 apply.wait();
                 if apply.round()? {
@@ -204,7 +207,8 @@ impl Threads {
         let process = Arc::clone(&self.process);
         let guarded = move || {
             IS_OWN.set(true);
-            if let Err(error) = catch(work) {
+            let _span = process.span.enter();
+            if let Some(error) = catch(work).err().filter(|error| !error.is::<Cancelled>()) {
                 let error = FatalError::new(error);
                 tracing::error!(%error, thread = name, "the member ends");
                 process.ended.error.get_or_init(|| error);
@@ -235,6 +239,7 @@ impl Threads {
     /// member's own threads cannot join the others, which may be waiting for it, so it spawns a
     /// thread to do that.
     pub(crate) fn stop(self: &Arc<Self>) -> Result<(), FatalError> {
+        self.process.begin_stop();
         if IS_OWN.get() {
             let this = Arc::clone(self);
             let stop = thread::Builder::new().name("stop".into()).spawn(move || this.end());
@@ -254,6 +259,7 @@ impl Threads {
             let is_raft =
                 |it: &JoinHandle<()>| it.thread().name().is_some_and(|it| it.starts_with("raft"));
             let (raft, others): (Vec<_>, Vec<_>) = threads.into_iter().partition(is_raft);
+            self.process.drain();
             self.process.host.stop_raft();
             join(raft);
             self.process.announce_end();

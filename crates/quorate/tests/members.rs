@@ -32,6 +32,8 @@ mod releases;
 mod retries;
 #[path = "members/roles.rs"]
 mod roles;
+#[path = "members/service/mod.rs"]
+mod service;
 #[path = "members/sessions.rs"]
 mod sessions;
 #[path = "members/sharded.rs"]
@@ -317,7 +319,7 @@ fn calls_end_on_any_executor() {
 #[test]
 fn a_program_hears_that_its_member_has_ended_and_why() {
     let (member, _root) = alone();
-    assert_eq!(block_on(member.propose(&"panic".into())), Err(quorate::Error::Stopped));
+    assert!(matches!(block_on(member.propose(&"panic".into())), Err(quorate::Error::Unknown(_))));
     block_on(member.ended());
     for asks in [&member, &member.clone()] {
         let why = asks.stop().unwrap_err().to_string();

@@ -149,8 +149,8 @@ impl Cluster {
         let reply = match self.answer(&member, serde_json::from_str(&line)?).await {
             Ok(value) => Reply::Done(value),
             Err(error) => match error.downcast_ref() {
-                Some(Error::Timeout | Error::Unknown(_) | Error::Stopped) => Reply::Retry,
-                Some(Error::NoLeader | Error::Overloaded | Error::Faulted) => Reply::Retry,
+                Some(Error::Stopped | Error::Faulted) => Reply::Retry,
+                Some(error) if error.is_transient() => Reply::Retry,
                 _ => Reply::Refused(error.to_string()),
             },
         };
@@ -179,14 +179,8 @@ impl Cluster {
             Request::Compare => json!(member.compare_states().await?.hashes),
             Request::Replace(id) => json!(member.replace_member(id, self.peer_address(id)).await?),
             Request::AwaitVoters => {
-                member.read(|_| ()).await?;
-                let mut changes = member.subscribe();
-                loop {
-                    let view = changes.next().await.ok_or(Error::Stopped)?;
-                    if view.members.iter().all(|member| member.role == MemberRole::Voter) {
-                        break Value::Null;
-                    }
-                }
+                let all_vote = || member.members().iter().all(|it| it.role == MemberRole::Voter);
+                member.wait_until(|_| all_vote().then_some(Value::Null)).await?
             }
         })
     }

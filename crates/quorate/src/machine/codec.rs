@@ -1,7 +1,7 @@
 //! The encodings of commands and answers.
 
 use super::{BoxError, Machine, dropping};
-use crate::Error;
+use crate::{Error, causes::with_cause};
 
 /// An encoding of commands or answers of type `T`. The library has [`RawBytes`], and `MessagePack`
 /// with the feature `serde`.
@@ -34,7 +34,7 @@ impl Codec<Vec<u8>> for RawBytes {
 }
 
 /// A command as the log holds it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[allow(unnameable_types, reason = "only the library's codecs make one")]
 pub struct Encoded {
     pub(crate) bytes: Vec<u8>,
@@ -59,8 +59,7 @@ pub(crate) fn encode_command<M: Machine>(
 ) -> Result<Encoded, Error> {
     let encode = || M::Codec::encode_for_log(command, is_for_earlier);
     dropping::allowing(M::DROPPED_FIELDS, encode).map_err(|error| {
-        tracing::debug!(%error, "a command is refused");
-        Error::Invalid("the command cannot be serialized, or does not read back")
+        Error::Invalid(with_cause("the command cannot be serialized, or does not read back", error))
     })
 }
 

@@ -96,9 +96,6 @@ const ADVICE: &str = "change the type or its serde attributes, and finish any up
                       library. The log has all commands since the last snapshot";
 
 impl Unreadable {
-    pub(crate) const TEXT: &str = "the state does not read back from its snapshot, so the log is \
-        kept: change the type or serde attribute that the member's logged error names";
-
     pub(crate) fn caused(error: &anyhow::Error) -> bool {
         error.is::<Self>() || error.downcast_ref::<BoxError>().is_some_and(|it| it.is::<Self>())
     }

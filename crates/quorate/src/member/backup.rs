@@ -41,10 +41,10 @@ impl<M: StateMachine> Member<M> {
         let mut states = BTreeMap::new();
         for (id, state) in self.current_states().await {
             let state = state.map_err(|error| {
-                format!(
-                    "group {id} cannot be backed up here ({error}): `Member::backup_each` writes \
-                     the others, and the files of several members can be gathered in one directory"
-                )
+                FatalError::new(anyhow::Error::new(error).context(format!(
+                    "group {id} cannot be backed up here (`Member::backup_each` writes the others, \
+                     and the files of several members can be gathered in one directory)"
+                )))
             })?;
             states.insert(GroupId(id), state);
         }

@@ -288,7 +288,7 @@ impl<M: StateMachine> Member<M> {
             let is_gone = || group().is_none().then_some(());
             match process.until(process.config.call_timeout(), is_gone).await {
                 Err(Error::Timeout) if group().is_some_and(|it| it.is_copying()) => {}
-                outcome => return outcome,
+                outcome => return outcome.map_err(Error::after_change),
             }
         }
     }

@@ -173,7 +173,7 @@ impl<M: StateMachine> Member<M> {
             is_listed && !process.only_lingers(it.node)
         };
         let has_left = || (id == self.id() || !known().any(is_in)).then_some(());
-        process.until(process.config.call_timeout(), has_left).await
+        process.until(process.config.call_timeout(), has_left).await.map_err(Error::after_change)
     }
 
     /// Replaces a member whose directory is lost by a new one with the same number and role. Start
@@ -246,6 +246,6 @@ impl<M: StateMachine> Member<M> {
             let now = process.nodes_of(group);
             (now.voters_outgoing.is_empty() && role(&now).contains(&node)).then_some(())
         };
-        process.until(process.config.call_timeout(), has_role).await
+        process.until(process.config.call_timeout(), has_role).await.map_err(Error::after_change)
     }
 }

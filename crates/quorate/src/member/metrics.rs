@@ -1,6 +1,7 @@
 //! Metrics for a program's own registry.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
         Arc,
@@ -9,7 +10,7 @@ use std::{
 };
 
 use super::{GroupStatus, Member, ReplicaState};
-use crate::{StateMachine, process::Group, snapshot::SnapshotFailure};
+use crate::{StateMachine, histogram::Histogram, process::Group, snapshot::SnapshotFailure};
 
 /// The current value of one metric. `Display` gives it in Prometheus's text format.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,8 +22,13 @@ pub struct MetricSample {
     pub help: &'static str,
     /// Its type.
     pub kind: MetricKind,
-    /// Its value.
+    /// Its value. That of a histogram is the sum of its observations.
     pub value: f64,
+    /// The label `group`. `None` for a metric of the whole member.
+    pub group: Option<u64>,
+    /// The buckets of a histogram: each upper bound, and the number of observations up to it. The
+    /// last bound is infinite. Empty for other kinds.
+    pub buckets: Vec<(f64, u64)>,
 }
 
 /// The type of a metric.
@@ -33,52 +39,95 @@ pub enum MetricKind {
     Counter,
     /// A current value of one group, or a number of groups.
     Gauge,
+    /// The durations in one group, in seconds.
+    Histogram,
 }
 
 impl fmt::Display for MetricSample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, help, kind, value } = self;
-        let kind = if *kind == MetricKind::Counter { "counter" } else { "gauge" };
-        writeln!(f, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
+        let Self { name, help, .. } = self;
+        let kind = match self.kind {
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
+        };
+        writeln!(f, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+        self.write_values(f)
+    }
+}
+
+impl MetricSample {
+    #[allow(clippy::cast_precision_loss, reason = "Prometheus's values are floats")]
+    fn gauge(name: &'static str, help: &'static str, value: u64) -> Self {
+        let value = value as f64;
+        Self { name, help, kind: MetricKind::Gauge, value, group: None, buckets: Vec::new() }
+    }
+
+    fn counter(name: &'static str, help: &'static str, count: &AtomicU64) -> Self {
+        Self { kind: MetricKind::Counter, ..Self::gauge(name, help, count.load(Relaxed)) }
+    }
+
+    fn histogram(name: &'static str, help: &'static str, times: &Histogram) -> Self {
+        let value = times.sum_seconds();
+        let buckets = times.buckets();
+        Self { name, help, kind: MetricKind::Histogram, value, group: None, buckets }
+    }
+
+    fn write_values(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, value, group, buckets, .. } = self;
+        let Some(group) = group else { return writeln!(f, "{name} {value}") };
+        let label = format!("group=\"{group}\"");
+        let Some(((_, count), finite)) = buckets.split_last() else {
+            return writeln!(f, "{name}{{{label}}} {value}");
+        };
+        for (bound, count) in finite {
+            writeln!(f, "{name}_bucket{{{label},le=\"{bound}\"}} {count}")?;
+        }
+        writeln!(f, "{name}_bucket{{{label},le=\"+Inf\"}} {count}")?;
+        writeln!(f, "{name}_sum{{{label}}} {value}\n{name}_count{{{label}}} {count}")
     }
 }
 
 impl<M: StateMachine> Member<M> {
-    /// The current metrics, without waiting. Call it when your registry is scraped. Later releases
-    /// may add some.
-    #[allow(clippy::cast_precision_loss, reason = "Prometheus's values are floats")]
+    /// The current metrics of the member and of this handle's group, without waiting. Call it when
+    /// your registry is scraped. Later releases may add some.
     pub fn metrics(&self) -> Vec<MetricSample> {
-        let state = &self.0.state;
-        let counts = &self.process().counters;
-        let group = &state.group;
-        let status = &state.group.replica.status;
-        let gauge = |name, help, value: u64| MetricSample {
-            name,
-            help,
-            kind: MetricKind::Gauge,
-            value: value as f64,
-        };
-        let counter = |name, help, count: &AtomicU64| MetricSample {
-            kind: MetricKind::Counter,
-            ..gauge(name, help, count.load(Relaxed))
-        };
-        let is_current = !group.is_fenced();
-        let pending = state.pending.len() + state.pending_once.len();
-        let syncing = counter(
-            "quorate_log_sync_seconds_total",
-            "Time spent syncing the log.",
-            &counts.log_sync_ns,
-        );
-        let own = [
+        let mut samples = self.member_metrics();
+        samples.extend(self.group_metrics(&self.0.state.group));
+        samples
+    }
+
+    /// The [metrics](Self::metrics) of the member and of all its open groups, as a whole page in
+    /// Prometheus's text format. Each group adds 55 lines.
+    pub fn prometheus_text(&self) -> String {
+        let groups = self.process().groups().into_iter().filter(|it| it.is_first() || it.is_open());
+        let mut by_name = BTreeMap::<_, Vec<_>>::new();
+        for sample in groups.flat_map(|it| self.group_metrics(&it)).chain(self.member_metrics()) {
+            by_name.entry(sample.name).or_default().push(sample);
+        }
+        let page = fmt::from_fn(|f| {
+            for (first, others) in by_name.values().filter_map(|samples| samples.split_first()) {
+                write!(f, "{first}")?;
+                others.iter().try_for_each(|sample| sample.write_values(f))?;
+            }
+            Ok(())
+        });
+        page.to_string()
+    }
+
+    fn group_metrics(&self, group: &Group) -> Vec<MetricSample> {
+        let gauge = MetricSample::gauge;
+        let status = &group.replica.status;
+        let samples = [
             gauge(
                 "quorate_has_leader",
-                "1 if a leader is known.",
-                (is_current && status.leader().is_some()).into(),
+                "1 if a leader is known, and this member reaches it.",
+                self.process().reaches_leader(group).into(),
             ),
             gauge(
                 "quorate_is_leader",
                 "1 if this member leads.",
-                (is_current && status.leads().is_some()).into(),
+                (!group.is_fenced() && status.leads().is_some()).into(),
             ),
             gauge("quorate_term", "The Raft term.", status.term().0),
             gauge("quorate_commit_index", "The last committed index.", status.commit()),
@@ -96,15 +145,38 @@ impl<M: StateMachine> Member<M> {
             gauge(
                 "quorate_proposals_pending",
                 "Commands that wait for an answer here.",
-                pending as u64,
+                group.pending_commands() as u64,
             ),
             gauge("quorate_sessions", "Open sessions.", group.sessions.load(Relaxed) as u64),
-            gauge("quorate_group_version", "The group's version.", self.version().into()),
+            gauge("quorate_group_version", "The group's version.", group.versions.applied().into()),
             gauge(
                 "quorate_machine_version",
                 "The version of this member's state machine.",
                 group.versions.declared().unwrap_or(0).into(),
             ),
+            MetricSample::histogram(
+                "quorate_command_duration_seconds",
+                "Time from a command's proposal at this member to its answer.",
+                &group.command_times,
+            ),
+            MetricSample::histogram(
+                "quorate_apply_duration_seconds",
+                "Time of each call of the state machine's apply.",
+                &group.apply_times,
+            ),
+        ];
+        samples.map(|sample| MetricSample { group: Some(group.replica.group.0), ..sample }).into()
+    }
+
+    fn member_metrics(&self) -> Vec<MetricSample> {
+        let counter = MetricSample::counter;
+        let counts = &self.process().counters;
+        let syncing = counter(
+            "quorate_log_sync_seconds_total",
+            "Time spent syncing the log.",
+            &counts.log_sync_ns,
+        );
+        let own = [
             counter("quorate_leader_changes_total", "New leaders seen.", &counts.leader_changes),
             counter(
                 "quorate_proposals_failed_total",
@@ -137,17 +209,18 @@ impl<M: StateMachine> Member<M> {
         ];
         self.group_counts()
             .into_iter()
-            .map(|(name, help, count)| gauge(name, help, count))
+            .map(|(name, help, count)| MetricSample::gauge(name, help, count))
             .chain(own)
             .chain(self.disk_metrics())
             .collect()
     }
 
     /// The metrics of the disk's room, and of failed snapshots.
-    #[allow(clippy::cast_precision_loss, reason = "Prometheus's values are floats")]
     fn disk_metrics(&self) -> Vec<MetricSample> {
-        let sample =
-            |kind, (name, help), value: u64| MetricSample { name, help, kind, value: value as f64 };
+        let sample = |kind, (name, help), value: u64| MetricSample {
+            kind,
+            ..MetricSample::gauge(name, help, value)
+        };
         let groups = self.process().groups();
         let reserve = &self.process().first.reserve;
         let failure = |group: &Arc<Group>| {
@@ -178,7 +251,12 @@ impl<M: StateMachine> Member<M> {
         let groups = self.group_statuses();
         let count =
             |holds: fn(&GroupStatus) -> bool| groups.iter().filter(|it| holds(it)).count() as u64;
-        let replicas = self.process().groups();
+        let process = self.process();
+        let is_leaderless = |it: &&GroupStatus| {
+            it.replica == ReplicaState::Open
+                && !process.living(it.id).is_some_and(|group| process.reaches_leader(&group))
+        };
+        let replicas = process.groups();
         vec![
             (
                 "quorate_groups_fenced",
@@ -202,8 +280,8 @@ impl<M: StateMachine> Member<M> {
             ),
             (
                 "quorate_groups_leaderless",
-                "Further groups that are open here and know no leader.",
-                count(|it| it.replica == ReplicaState::Open && it.leader.is_none()),
+                "Further groups that are open here and know no leader, or do not reach it.",
+                groups.iter().filter(is_leaderless).count() as u64,
             ),
             (
                 "quorate_groups_moving",

@@ -14,6 +14,7 @@ mod snapshots;
 mod status;
 mod versions;
 mod vetting;
+mod waiting;
 
 use std::{
     cell::Cell,
@@ -38,6 +39,7 @@ pub use self::{
 };
 use crate::{
     Error, FatalError, StateMachine,
+    causes::with_cause,
     machine::Encoded,
     process::Process,
     replicated::SharedState,
@@ -160,8 +162,7 @@ impl<M: StateMachine> Member<M> {
             return Err(Error::TooLarge);
         }
         version.map_or_else(|| M::checked_version(command), Ok).map_err(|error| {
-            tracing::debug!(%error, "a command is refused");
-            Error::Invalid("the state machine cannot decode this command")
+            Error::Invalid(with_cause("the state machine cannot decode this command", error))
         })
     }
 
@@ -255,10 +256,14 @@ impl<M: StateMachine> Member<M> {
         let _ = process.until(std::time::Duration::MAX, || state.failure.get().map(drop)).await;
     }
 
-    /// Stops the member with all its groups, and releases the directory. A leader first transfers
-    /// leadership, which takes an election timeout at most. Blocks until that is done and the state
-    /// machine and the disk have finished their current work. Pending calls fail with
-    /// [`Error::Stopped`]. Acknowledged commands are already durable.
+    /// Stops the member with all its groups, and releases the directory. It blocks for these steps:
+    ///
+    /// 1. Later commands and linearizable reads fail with [`Error::Stopped`], and have no effect.
+    /// 2. Pending commands get their answers. One that has none after five seconds and two election
+    ///    timeouts, or whose group has long been without a leader, fails with [`Error::Unknown`].
+    /// 3. A leader transfers leadership, which takes an election timeout at most.
+    /// 4. The state machine and the disk finish their current work. The reader of a
+    ///    [`restore`](crate::Machine::restore) fails, and the next start repeats that restore.
     ///
     /// On one of the member's own threads, such as in its state machine, it only requests the stop
     /// and returns. Do not call it from the closure of [`read`](crate::Replica::read).
@@ -279,6 +284,7 @@ impl<M: StateMachine> Member<M> {
     pub async fn stop_async(&self) -> Result<(), FatalError> {
         let this = self.clone();
         self.process().stops_async.store(true, Relaxed);
+        self.process().begin_stop();
         self.process().beside("stop", move || Ok(this.stop())).await.map_err(FatalError::new)?
     }
 }
@@ -314,6 +320,7 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
+        self.process.first.shutdown.abandon_commands();
         // An earlier failure has already been logged.
         let stop = || drop(self.stop());
         if self.process.needs_executor.load(Relaxed) { as_own(stop) } else { stop() }

@@ -124,7 +124,7 @@ impl<M: StateMachine> Member<M> {
         backup: impl AsRef<Path>,
     ) -> Result<(), RecoveryError> {
         let switched = self.switch(id, how, backup.as_ref()).await;
-        let is_over = self.process().ended.is_over();
+        let is_over = self.0.state.group.shutdown.has_begun();
         let (node, call) = match switched {
             Ok(Some(switched)) => switched,
             Ok(None) => return Ok(()),

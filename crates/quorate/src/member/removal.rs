@@ -5,6 +5,7 @@ use quorate_raft::{GroupId, NodeId};
 use super::Member;
 use crate::{
     Error, StateMachine,
+    causes::with_cause,
     process::{Progress, Question},
     replicated::{Change, OBJECTED, OVERTAKEN, PollChange},
 };
@@ -84,12 +85,13 @@ impl<M: StateMachine> Member<M> {
     }
 
     fn no_copy(&self, id: u64, node: NodeId, error: &str) -> Error {
-        let member = self.process().number_of(node);
+        let member = self.process().number_of(node).unwrap_or_default();
         tracing::error!(group = id, member, error, "a group stays");
-        Error::Invalid(
-            "a member cannot set its replica aside, for a reason that is logged: mend that, or give \
-             the copy up with `Config::keep_set_aside`",
-        )
+        Error::Invalid(with_cause(
+            "a member cannot set its replica aside. Mend the cause, or give the copy up with \
+             `Config::keep_set_aside`",
+            format_args!("member {member}: {error}"),
+        ))
     }
 
     /// Has each member that answers copy its replica, while one of them runs a release without

@@ -56,7 +56,8 @@ impl<'de> serde::Deserialize<'de> for RequestId {
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Opens a session, and returns the id for its [first command](crate::Proposal::session).
+    /// Opens a session, and returns the id for its [first command](crate::Proposal::session). It is
+    /// for a client in another process; your own tasks take a [`Session`](crate::Session).
     ///
     /// It expires after [`Config::session_timeout`](crate::Config::session_timeout) without a
     /// command. A group keeps 16,384 sessions; one more closes the least recently used.
@@ -103,5 +104,10 @@ impl<M: StateMachine> Member<M> {
     pub async fn close_session(&self, request: RequestId) -> Result<(), Error> {
         self.until_unfenced().await?;
         self.0.state.group.control(&Command::CloseSession(request.session)).await.map(drop)
+    }
+
+    /// Closes the session of `request` without waiting. If that fails, the session expires.
+    pub(crate) fn abandon_session(&self, request: RequestId) {
+        self.0.state.group.control_unawaited(&Command::CloseSession(request.session));
     }
 }

@@ -62,10 +62,7 @@ impl<M: StateMachine> Member<M> {
         let kept = || Some(group.store.applied().index.0).filter(|index| *index >= wanted);
         let refusal = || self.0.state.refusal.get().copied().map(Err);
         let failed = &group.failed_snapshots;
-        let failure = || {
-            let cause = (failed.index() >= wanted).then(|| failed.cause_after(0))?;
-            cause.map(|cause| Err(cause.error()))
-        };
+        let failure = || (failed.index() >= wanted).then(|| failed.last_error())?.map(Err);
         let outcome = || refusal().or_else(|| kept().map(Ok)).or_else(failure);
         self.process().until(Duration::MAX, outcome).await?
     }
@@ -79,8 +76,9 @@ impl<M: StateMachine> Member<M> {
     /// the backup holds the last good snapshot and all later commands instead.
     ///
     /// # Errors
-    /// No majority answers, the state machine fails, or the file cannot be written. An earlier file
-    /// at `path` is replaced only by a complete and durable one.
+    /// An [`Error`] if no majority answers. A [`FatalError`], with the cause as its `source`, if
+    /// the state machine fails or the file cannot be written; the member goes on. A file at
+    /// `path` is replaced only by a complete and durable one.
     ///
     /// # Cancel safety
     /// Not safe to repeat with the same `path`: a backup whose future was dropped may still be

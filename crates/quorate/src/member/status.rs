@@ -166,7 +166,7 @@ impl<M: StateMachine> Member<M> {
             let (term, leader) =
                 match process.until(timeout.saturating_sub(clock.elapsed(began)), newer).await {
                     Err(Error::Timeout) if asked.is_none() => return Err(Error::NoLeader),
-                    found => found?,
+                    found => found.map_err(Error::after_change)?,
                 };
             asked = Some((term, leader));
             process.choose_leader(group, node);

@@ -42,16 +42,21 @@ impl<M: StateMachine> Member<M> {
         request: Option<RequestId>,
         command: Encoded,
     ) -> Result<A, Error> {
-        let replica = &self.0.state.group.replica;
+        let group = &self.0.state.group;
+        let replica = &group.replica;
+        let began = replica.host.clock.now();
         let slot = Slot::anywhere();
         if self.process().is_vetted(replica.group, command.bytes.len(), &command.names) {
-            propose(replica, pending, request, &command.bytes, Arc::clone(&slot));
+            let slot = Arc::clone(&slot);
+            group.shutdown.admit(|| propose(replica, pending, request, &command.bytes, slot))?;
             drop(command);
         } else {
             // The box keeps the rare wait out of every proposal's future.
             Box::pin(self.hold(Arc::clone(pending), request, command, Arc::clone(&slot))).await?;
         }
-        Ok(Wait(slot).await?)
+        let answer = Wait(slot).await?;
+        group.command_times.observe(replica.host.clock.now().since(began));
+        Ok(answer)
     }
 
     /// Held commands are proposed in their order, even if their futures are not polled again.
@@ -70,8 +75,10 @@ impl<M: StateMachine> Member<M> {
         let release = move |command: Result<&[u8], Error>| {
             given.get_or_init(|| command.map(|it| propose(&replica, &pending, request, it, slot)));
         };
-        process.vet(group, command.bytes, command.names, Box::new(release))?;
-        match process.until(Duration::MAX, || verdict.get().copied()).await? {
+        let vet = || process.vet(group, command.bytes, command.names, Box::new(release));
+        group.shutdown.admit(vet)??;
+        let verdict = process.until(Duration::MAX, || verdict.get().copied()).await;
+        match verdict.map_err(Error::after_change)? {
             Err(cause @ Error::UnreadableCommand(_)) if request.is_some() => {
                 // The first attempt may not have reached this member yet.
                 let began = process.host.clock.now();

@@ -37,6 +37,7 @@ pub(crate) trait Applier: Send {
 
 impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
     fn round(&mut self) -> anyhow::Result<bool> {
+        let _span = self.machine().span().clone().entered();
         self.round()
     }
 
@@ -74,6 +75,7 @@ impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
             .get_or_init(|| if is_closed { crate::Error::NotHere } else { pending.into() });
         // The next state machine releases the barriers of this one's handles too.
         state.is_incomplete.store(true, SeqCst);
+        group.changes.fire();
         let queues = group.waiters.take_typed();
         group.reached.fetch_max(group.replica.status.commit(), SeqCst);
         self.abandon();

@@ -131,8 +131,12 @@ impl Process {
     /// Keeps the replica of `group` on `node` from handing over for balance, once it leads.
     pub(crate) fn choose_leader(self: &Arc<Self>, group: &Group, node: NodeId) {
         let term = group.replica.status.leadership().term.next();
-        let body = Question::Chosen(term.0).encode(group.replica.group);
-        self.send(node, PeerMessage::ServiceRequest { id: 0, body });
+        self.tell(node, group.replica.group, Question::Chosen(term.0));
+    }
+
+    /// Sends a request whose reply no call waits for.
+    pub(super) fn tell(self: &Arc<Self>, node: NodeId, group: GroupId, question: Question) {
+        self.send(node, PeerMessage::ServiceRequest { id: 0, body: question.encode(group) });
     }
 
     fn send(self: &Arc<Self>, to: NodeId, message: PeerMessage) -> bool {
@@ -200,7 +204,11 @@ impl Process {
                 });
             }
             Some(ServiceMessage::Reply { id, body }) => {
-                self.calls.replies.lock().entry((from, id)).and_modify(|reply| *reply = Some(body));
+                self.probes.lock().note_reply(from);
+                let mut replies = self.calls.replies.lock();
+                let Some(reply) = replies.get_mut(&(from, id)) else { return };
+                *reply = Some(body);
+                drop(replies);
                 self.news.signal.fire();
             }
         }

@@ -28,12 +28,14 @@ use super::{
     log_budget::LogShare,
     retirement::{Copying, Purpose},
     session_clock::SessionClock,
-    signal::News,
+    shutdown::Shutdown,
+    signal::{News, Signal},
     stall::Watchdog,
 };
 use crate::{
     Error, StateMachine,
     command::{Command, RESTORES_VERSION},
+    histogram::Histogram,
     log::LogReader,
     replicated::{Answer, Hashes, Records, ReplicaVersions, SharedState, replica_id},
     reserve::{Priority, Reserve},
@@ -49,6 +51,9 @@ pub(crate) trait AnyState: Any + Send + Sync {
 
     /// Whether the state machine ends its present call within `timeout`. It blocks.
     fn becomes_free(&self, timeout: Duration) -> bool;
+
+    /// The number of commands that wait for its answer.
+    fn pending_commands(&self) -> usize;
 }
 
 impl<M: StateMachine> AnyState for SharedState<M> {
@@ -58,6 +63,10 @@ impl<M: StateMachine> AnyState for SharedState<M> {
 
     fn becomes_free(&self, timeout: Duration) -> bool {
         self.machine.load_full().is_none_or(|machine| machine.try_read_for(timeout).is_some())
+    }
+
+    fn pending_commands(&self) -> usize {
+        self.pending.len() + self.pending_once.len()
     }
 }
 
@@ -69,6 +78,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) reader: &'a LogReader,
     pub(crate) fence: &'a Arc<Fence>,
     pub(crate) reserve: &'a Arc<Reserve>,
+    pub(crate) shutdown: &'a Arc<Shutdown>,
 }
 
 /// A group's replica, and the state that its apply loop publishes.
@@ -120,6 +130,13 @@ pub(crate) struct Group {
     /// The room for commands in the logs of a majority of its voters, in bytes.
     pub(super) majority_room: AtomicU64,
     pub(crate) news: Arc<News>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    /// Fires when its state has changed, and when its state machine or the member has ended.
+    pub(crate) changes: Signal,
+    /// The times from a command's proposal here to its answer.
+    pub(crate) command_times: Histogram,
+    /// The times of the calls of its state machine's `apply`.
+    pub(crate) apply_times: Histogram,
     /// Whether the program got its handle. A cancelled call leaves the group open without one.
     pub(crate) has_handle: AtomicBool,
     /// The state that its apply loop owns.
@@ -137,7 +154,7 @@ impl Group {
     /// Creates the group. Also returns the snapshot that its state starts from, if a leader sent
     /// it. `number` is random.
     pub(crate) fn new(
-        Surroundings { host, news, reader, fence, reserve }: Surroundings<'_>,
+        Surroundings { host, news, reader, fence, reserve, shutdown }: Surroundings<'_>,
         id: GroupId,
         incarnation: u64,
         membership: Membership,
@@ -176,6 +193,10 @@ impl Group {
             reserve: Arc::clone(reserve),
             majority_room: AtomicU64::new(u64::MAX),
             news: Arc::clone(news),
+            shutdown: Arc::clone(shutdown),
+            changes: Signal::default(),
+            command_times: Histogram::default(),
+            apply_times: Histogram::default(),
             began_alone: AtomicBool::new(false),
             reached: AtomicU64::new(0),
             forced_after: AtomicU64::new(u64::MAX),
@@ -211,12 +232,17 @@ impl Group {
             self.check_serves().map(|()| self.replica.read(Waiter::Task(Arc::clone(&slot))));
         async move {
             begun?;
-            Wait(slot).await.map_err(|error| self.check_open().err().unwrap_or(error.into()))
+            Wait(slot)
+                .await
+                .map_err(|error| self.check_open().err().unwrap_or(Error::of_read(error)))
         }
     }
 
     /// A call that did not [wait for the fence](super::Process::until_unfenced) ends here.
     fn check_serves(&self) -> Result<(), Error> {
+        if self.shutdown.has_begun() {
+            return Err(Error::Stopped);
+        }
         self.check_open()?;
         if self.is_fenced() { Err(Error::NoLeader) } else { Ok(()) }
     }
@@ -277,15 +303,28 @@ impl Group {
     pub(crate) async fn inspect(&self) -> Result<Inspection, Error> {
         let slot = Slot::anywhere();
         self.replica.inspect(Waiter::Task(Arc::clone(&slot)));
-        Ok(Wait(slot).await?)
+        Wait(slot).await.map_err(Error::of_read)
+    }
+
+    /// The number of the program's commands that wait for an answer here.
+    pub(crate) fn pending_commands(&self) -> usize {
+        self.open_state().map_or(0, |state| state.pending_commands())
     }
 
     /// Proposes one of the library's commands, and returns its index or the id of a new session.
     pub(crate) async fn control(&self, command: &Command<'_>) -> Result<u64, Error> {
         self.check_serves()?;
         let slot = Slot::anywhere();
-        self.propose(command, Scope::Anywhere, Some(Waiter::Task(Arc::clone(&slot))));
+        let waiter = Waiter::Task(Arc::clone(&slot));
+        self.shutdown.admit(|| self.propose(command, Scope::Anywhere, Some(waiter)))?;
         Wait(slot).await?
+    }
+
+    /// Proposes one of the library's commands if the replica serves, and does not wait for it.
+    pub(crate) fn control_unawaited(&self, command: &Command<'_>) {
+        if self.check_serves().is_ok() {
+            self.propose(command, Scope::Anywhere, None);
+        }
     }
 
     pub(super) fn propose(

@@ -16,6 +16,7 @@ mod notices;
 mod old_copy;
 mod other_clusters;
 mod peers;
+mod probes;
 mod relay;
 mod removals;
 mod replicas;
@@ -27,6 +28,7 @@ mod room;
 mod roster;
 mod routes;
 mod session_clock;
+mod shutdown;
 mod signal;
 mod spare;
 mod stall;
@@ -46,6 +48,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 use quorate_host::{Activity, Host, Observed, Observer, OldCopyGuard, SYSTEM_GROUP, nanoseconds};
 use quorate_raft::{GroupId, Mono, NodeId};
+use tracing::{Span, error_span};
 
 use self::{
     appliers::Appliers, calls::Calls, other_clusters::OtherClusters, peers::PeerBook,
@@ -82,6 +85,7 @@ pub(crate) struct Process {
     run: u64,
     notices: Mutex<notices::Notices>,
     rooms: Mutex<room::Rooms>,
+    probes: Mutex<probes::Probes>,
     addresses: Mutex<addresses::Addresses>,
     /// The groups whose messages are dropped, because this member has left them.
     muted: ArcSwap<BTreeSet<GroupId>>,
@@ -115,6 +119,8 @@ pub(crate) struct Process {
     /// Whether it is stopped by a call that leaves that runtime running.
     pub(crate) stops_async: Arc<AtomicBool>,
     pub(crate) counters: Arc<Counters>,
+    /// The span of the member's threads.
+    pub(crate) span: Span,
 }
 
 impl Process {
@@ -129,7 +135,10 @@ impl Process {
     ) -> anyhow::Result<Self> {
         let first = Arc::clone(groups.get(&SYSTEM_GROUP).context("there is no first group")?);
         let me = first.replica.host.identity.me;
+        let node = format!("{:x}", me.0);
         let this = Self {
+            // At this level, no filter drops the span and keeps its events.
+            span: error_span!(parent: None, "quorate", member = config.me, %node),
             needs_executor: AtomicBool::new(config.groups.needs_executor),
             addresses: Mutex::new(addresses::Addresses::new(&config, &local, me)),
             config,
@@ -143,6 +152,7 @@ impl Process {
             run: number,
             notices: Mutex::default(),
             rooms: Mutex::default(),
+            probes: Mutex::default(),
             muted: ArcSwap::default(),
             working: RwLock::default(),
             opening: Mutex::default(),
@@ -242,8 +252,17 @@ impl Process {
 
     /// Wakes all waiting tasks because the member has ended, or is ending.
     pub(crate) fn announce_end(&self) {
+        self.first.shutdown.begin();
+        self.first.shutdown.cancel_restores();
         self.ended.happen();
         self.news.announce();
+        self.groups().iter().for_each(|group| group.changes.fire());
+    }
+
+    /// Waits for the next announcement or tick, before a request is repeated.
+    pub(crate) async fn pause(&self) -> Result<(), Error> {
+        let mut has_waited = false;
+        self.until(Duration::MAX, || std::mem::replace(&mut has_waited, true).then_some(())).await
     }
 
     /// Waits until `look` returns `Some`. It is called after each announcement and each tick.
@@ -272,7 +291,8 @@ impl Process {
         name: &'static str,
         work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
-        crate::threads::unblock(&*self.host.jobs, name, work).await
+        let span = self.span.clone();
+        crate::threads::unblock(&*self.host.jobs, name, move || span.in_scope(work)).await
     }
 
     /// A random number from the system, or from a simulator.

@@ -251,8 +251,8 @@ impl Process {
         let host = &self.host;
         let number = self.draw()?;
         let fence = &self.router.fence;
-        let Group { reader, reserve, .. } = &*self.first;
-        let shared = Surroundings { host, news: &self.news, reader, fence, reserve };
+        let Group { reader, reserve, shutdown, .. } = &*self.first;
+        let shared = Surroundings { host, news: &self.news, reader, fence, reserve, shutdown };
         let is_alone = first.voters == [host.identity.me].into();
         let (group, _) =
             Group::new(shared, id, incarnation, first, host.make_bare_state(id)?, number)?;

@@ -111,6 +111,11 @@ impl Process {
         }
     }
 
+    /// Whether commands of the group `id` wait for replies.
+    pub(super) fn holds_commands(&self, id: GroupId) -> bool {
+        self.vetting.lock().queues.contains_key(&id)
+    }
+
     /// Calls `release` once the peers have judged `command`, after the commands before it.
     pub(crate) fn vet(
         &self,

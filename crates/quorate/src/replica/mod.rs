@@ -4,6 +4,7 @@ mod groups;
 mod open;
 mod proposal;
 mod read;
+mod session;
 
 use std::{
     fmt,
@@ -15,8 +16,15 @@ use std::{
     time::Duration,
 };
 
-pub use self::{open::Start, proposal::Proposal, read::PendingRead};
-use crate::{Error, Hosted, Machine, Member, machine::encode_command, process::Process};
+use tracing::Span;
+
+use self::read::Look;
+pub use self::{open::Start, proposal::Proposal, read::PendingRead, session::Session};
+use crate::{
+    Error, Hosted, Machine, Member,
+    machine::{Encoded, encode_command},
+    process::Process,
+};
 
 /// A handle on this member's copy of a [`Machine`], from [`Config::open`](crate::Config::open). It
 /// takes commands and reads, and dereferences to the [`Member`] for all else.
@@ -51,14 +59,17 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
-    /// proposed again.
+    /// proposed again. A [`Session`] repeats commands safely.
     pub fn propose(&self, command: &M::Command) -> Proposal<M> {
+        Proposal::new(self.clone(), self.encode(command))
+    }
+
+    fn encode(&self, command: &M::Command) -> Result<Encoded, Error> {
         let is_for_earlier = self.process().has_earlier_release.load(Relaxed);
-        let encoded = encode_command::<M>(command, is_for_earlier).map(|mut encoded| {
+        encode_command::<M>(command, is_for_earlier).map(|mut encoded| {
             encoded.version = encoded.version.map(|_| M::version_of(command));
             encoded
-        });
-        Proposal::new(self.clone(), encoded)
+        })
     }
 
     /// Calls `look` once the state includes every command acknowledged before this call. That costs
@@ -76,7 +87,43 @@ impl<M: Machine> Replica<M> {
         &'a self,
         look: impl FnOnce(&M) -> T + Send + 'a,
     ) -> PendingRead<'a, M, T> {
-        PendingRead::new(self, Box::new(look))
+        PendingRead::new(self, Look::Once(Box::new(look)))
+    }
+
+    /// Waits until `look` returns `Some`, and returns that value. It first calls `look` as
+    /// [`read`](Self::read) does, and then whenever commands were applied. So it can miss a
+    /// condition that holds only between two commands.
+    ///
+    /// The wait outlasts elections and [`request_timeout`](crate::Config::request_timeout). Its
+    /// only limit is your own [`timeout`](PendingRead::timeout).
+    ///
+    /// ```
+    /// # use quorate::{Error, Machine, Replica};
+    /// # use std::time::Duration;
+    /// # async fn run<M: Machine>(jobs: Replica<M>, result_of: fn(&M, u64) -> Option<String>)
+    /// # -> Result<(), Error> {
+    /// let done = jobs.wait_until(|jobs| result_of(jobs, 7));
+    /// let result = done.timeout(Duration::from_secs(60)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`]; [`Error::Stopped`]. For a further group also [`Error::NotHere`],
+    /// [`Error::GroupFailed`] or [`Error::GroupRemoved`], when the handle ends.
+    pub fn wait_until<'a, T: 'a>(
+        &'a self,
+        look: impl FnMut(&M) -> Option<T> + Send + 'a,
+    ) -> PendingRead<'a, M, T> {
+        PendingRead::new(self, Look::Until(Box::new(look)))
+    }
+
+    /// The span of a call, inside of the caller's.
+    fn span(&self, call: &'static str) -> Span {
+        tracing::debug_span!("request", call, member = self.id(), group = self.group())
     }
 }
 
@@ -109,16 +156,20 @@ impl<M: Machine> From<Member<Hosted<M>>> for Replica<M> {
 /// A call whose options are settled.
 type Begun<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// Gives `call` up after `timeout`. The member's ticks are the timer, so any executor will do.
+/// Gives `call` up after `timeout`. The member's ticks are the timer, so any executor will do. They
+/// end with the member, and the wait then fails with `if_ended`.
 async fn within<T>(
     process: &Process,
     timeout: Option<Duration>,
+    if_ended: Error,
     call: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     let mut call = pin!(call);
     let mut expiry = pin!(timeout.map(|timeout| process.until(timeout, || None::<()>)));
     poll_fn(|cx| match (call.as_mut().poll(cx), expiry.as_mut().as_pin_mut()) {
-        (Poll::Pending, Some(expiry)) => expiry.poll(cx).map(|end| end.and(Err(Error::Timeout))),
+        (Poll::Pending, Some(expiry)) => expiry
+            .poll(cx)
+            .map(|end| Err(if end == Err(Error::Stopped) { if_ended } else { Error::Timeout })),
         (outcome, _) => outcome,
     })
     .await

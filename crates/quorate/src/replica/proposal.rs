@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use tracing::Instrument;
+
 use super::{Begun, Replica, within};
-use crate::{Error, Machine, RequestId, machine::Encoded};
+use crate::{Error, Machine, RequestId, error::ENDED_MEANWHILE, machine::Encoded};
 
 /// The future of [`Replica::propose`]. Set its options before the first poll. It borrows nothing,
 /// so it can be spawned, and keeps the member running as a handle does.
@@ -67,10 +69,13 @@ impl<M: Machine, T> Future for Proposal<M, T> {
         if let Some((replica, command)) = this.unsent.take() {
             let request = this.request;
             let timeout = this.timeout;
-            this.begun = Some(Box::pin(async move {
+            let span = replica.span("propose");
+            let call = async move {
                 let call = replica.replicate(request, command?);
-                Ok((within(replica.process(), timeout, call).await?, replica.reached()))
-            }));
+                let answer = within(replica.process(), timeout, ENDED_MEANWHILE, call).await?;
+                Ok((answer, replica.reached()))
+            };
+            this.begun = Some(Box::pin(call.instrument(span)));
         }
         let polled = this.begun.as_mut().map_or(Poll::Pending, |call| call.as_mut().poll(cx));
         polled.map_ok(|(answer, index)| (this.output)(answer, index))

@@ -7,13 +7,21 @@ use std::{
     time::Duration,
 };
 
+use tracing::Instrument;
+
 use super::{Begun, Replica, within};
 use crate::{Error, Hosted, Machine};
 
-type Look<'a, M, T> = Box<dyn FnOnce(&M) -> T + Send + 'a>;
+/// The closure of a read, or of a wait.
+pub(super) enum Look<'a, M, T> {
+    Once(Box<dyn FnOnce(&M) -> T + Send + 'a>),
+    Until(Condition<'a, M, T>),
+}
 
-/// The future of [`Replica::read`]. Set its options before the first poll. It never blocks its
-/// thread on the state machine.
+type Condition<'a, M, T> = Box<dyn FnMut(&M) -> Option<T> + Send + 'a>;
+
+/// The future of [`Replica::read`] and [`Replica::wait_until`]. Set its options before the first
+/// poll. It never blocks its thread on the state machine.
 #[must_use = "the state is read only when this is awaited"]
 pub struct PendingRead<'a, M: Machine, T> {
     replica: &'a Replica<M>,
@@ -43,7 +51,7 @@ impl<'a, M: Machine, T> PendingRead<'a, M, T> {
     }
 
     /// Ends the wait with [`Error::Timeout`] this long after the first poll, up to 200 ms late.
-    /// [`request_timeout`](crate::Config::request_timeout) holds too.
+    /// For a `read`, [`request_timeout`](crate::Config::request_timeout) holds too.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
@@ -57,12 +65,29 @@ impl<'a, M: Machine, T: 'a> Future for PendingRead<'a, M, T> {
         if let Some(look) = this.look.take() {
             let member = &this.replica.0;
             let after = this.after;
-            let look = move |hosted: &Hosted<M>| look(hosted);
-            let call = async move {
-                let Some(index) = after else { return member.read(look).await };
-                member.look_when_free(member.process().host.clock.now(), index, look).await
-            };
-            this.begun = Some(Box::pin(within(member.process(), this.timeout, call)));
+            let process = member.process();
+            this.begun = Some(match look {
+                Look::Once(look) => {
+                    let look = move |hosted: &Hosted<M>| look(hosted);
+                    let call = async move {
+                        let Some(index) = after else { return member.read(look).await };
+                        member.look_when_free(process.host.clock.now(), index, look).await
+                    };
+                    let span = this.replica.span("read");
+                    Box::pin(within(process, this.timeout, Error::Stopped, call).instrument(span))
+                }
+                Look::Until(mut look) => {
+                    let look = move |hosted: &Hosted<M>| look(hosted);
+                    let call = async move {
+                        if after.is_none() {
+                            member.catch_up().await?;
+                        }
+                        member.look_until(after.unwrap_or(0), look).await
+                    };
+                    let span = this.replica.span("wait_until");
+                    Box::pin(within(process, this.timeout, Error::Stopped, call).instrument(span))
+                }
+            });
         }
         this.begun.as_mut().map_or(Poll::Pending, |call| call.as_mut().poll(cx))
     }

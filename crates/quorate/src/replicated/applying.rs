@@ -158,7 +158,12 @@ impl<'a, M: StateMachine> Applying<'a, M> {
         };
         MachineCall { action, group: self.id, index }.run(|| {
             self.machine.enter_version(self.position.sessions.version);
-            self.machine.try_apply_batch(commands, answers)?;
+            let timed = self.group.map(|group| (group, group.replica.host.clock.now()));
+            let span = tracing::debug_span!("apply", index, commands = commands.len());
+            span.in_scope(|| self.machine.try_apply_batch(commands, answers))?;
+            if let Some((group, began)) = timed {
+                group.apply_times.observe(group.replica.host.clock.now().since(began));
+            }
             let found = answers.len();
             let wanted = commands.len();
             if found != wanted {

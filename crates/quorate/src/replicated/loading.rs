@@ -1,5 +1,7 @@
 //! Puts the content of a snapshot file into a state machine, with or without a replica.
 
+use std::io::{self, Read};
+
 use anyhow::{Context, ensure};
 use quorate_raft::GroupId;
 
@@ -14,7 +16,7 @@ use crate::{
     FatalKind, StateMachine,
     command::Command,
     error::refill_advice,
-    fatal::MachineCall,
+    fatal::{Cancelled, MachineCall},
     snapshot::{Head, SnapshotFile},
 };
 
@@ -26,7 +28,7 @@ pub(crate) fn restore_state<M: StateMachine>(
     index: u64,
 ) -> anyhow::Result<()> {
     versions::check_file(machine, group, file)?;
-    read_state(machine, group, file, index)
+    read_state(machine, group, file, index, &|| false)
 }
 
 fn read_state<M: StateMachine>(
@@ -34,9 +36,29 @@ fn read_state<M: StateMachine>(
     group: GroupId,
     file: &SnapshotFile,
     index: u64,
+    is_cancelled: &dyn Fn() -> bool,
 ) -> anyhow::Result<()> {
     let call = MachineCall { action: "restore the snapshot of", group, index };
-    file.read_state(|from| call.run(|| machine.restore_from(index, from)))
+    file.read_state(|from| {
+        let mut from = Cancellable { from, is_cancelled, has_failed: false };
+        let outcome = call.run(|| machine.restore_from(index, &mut from));
+        // The state machine may have taken the error for the end of the state.
+        if from.has_failed { Err(Cancelled.into()) } else { outcome }
+    })
+}
+
+/// A reader that fails once its restore is cancelled.
+struct Cancellable<'a> {
+    from: &'a mut dyn Read,
+    is_cancelled: &'a dyn Fn() -> bool,
+    has_failed: bool,
+}
+
+impl Read for Cancellable<'_> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        self.has_failed |= (self.is_cancelled)();
+        if self.has_failed { Err(io::Error::other(Cancelled)) } else { self.from.read(to) }
+    }
 }
 
 /// Checks that `machine` takes the state in `file`, and the commands behind it.
@@ -45,7 +67,7 @@ pub(crate) fn try_file<M: StateMachine>(
     group: GroupId,
     file: &SnapshotFile,
 ) -> anyhow::Result<()> {
-    load(machine, group, file, false).map(drop)
+    load(machine, group, file, false, &|| false).map(drop)
 }
 
 /// The error of a state on disk that a backup without a state cannot overwrite.
@@ -66,6 +88,7 @@ pub(super) fn load<M: StateMachine>(
     group: GroupId,
     file: &SnapshotFile,
     continues: bool,
+    is_cancelled: &dyn Fn() -> bool,
 ) -> anyhow::Result<(Records, Position)> {
     versions::check_file(machine, group, file)?;
     let Head { applied, given, library, .. } = &file.head;
@@ -76,7 +99,7 @@ pub(super) fn load<M: StateMachine>(
     if file.has_state && !has_begun {
         position.given = tail.as_ref().map_or(applied.index.0, |it| it.state_index);
         position.on_disk = tail.as_ref().map_or(0, |it| it.state_index);
-        read_state(machine, group, file, position.given)?;
+        read_state(machine, group, file, position.given, is_cancelled)?;
     } else if let Some(tail) = tail.as_ref().filter(|_| !continues) {
         // The tail has all commands. A state on disk has some if an earlier attempt was cut off.
         position.on_disk = machine.applied_on_disk().unwrap_or(0);

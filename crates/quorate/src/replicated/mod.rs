@@ -42,6 +42,7 @@ use anyhow::{Context, bail};
 use quorate_host::{Install, Job, Run, StateMachine as HostMachine, oneshot::WakeBatch};
 use quorate_node::{Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index};
+use tracing::{Span, error_span};
 
 use self::applying::{Applying, Batch};
 pub(crate) use self::{
@@ -96,6 +97,7 @@ pub struct Replicated<M: StateMachine> {
     /// Whether the newest snapshot or the log holds a value that the state has dropped.
     has_dropped: bool,
     counters: Arc<Counters>,
+    span: Span,
     /// The promised interface says that this type is not `Sync`.
     not_sync: PhantomData<Cell<()>>,
 }
@@ -138,6 +140,8 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn recover(process: &Process, group: Arc<Group>, mut machine: M) -> anyhow::Result<Self> {
+        let span = error_span!(parent: &process.span, "replica", group = group.replica.group.0);
+        let _entered = span.enter();
         group.versions.declare(&machine);
         group.store.check()?;
         let provenance = Provenance::of(process, &group);
@@ -162,6 +166,7 @@ impl<M: StateMachine> Replicated<M> {
             needs_copies: process.config.groups.needs_copies(),
             has_dropped: false,
             counters: Arc::clone(&process.counters),
+            span: span.clone(),
             not_sync: PhantomData,
         };
         let group = &this.state.group;
@@ -184,6 +189,11 @@ impl<M: StateMachine> Replicated<M> {
 
     pub(crate) fn state(&self) -> &Arc<SharedState<M>> {
         &self.state
+    }
+
+    /// The span of the work of its apply loop.
+    pub(crate) fn span(&self) -> &Span {
+        &self.span
     }
 
     /// Restores `file`. The file keeps the state until an on-disk state machine has it durably, so
@@ -220,7 +230,7 @@ impl<M: StateMachine> Replicated<M> {
         tracing::error!(group = group.replica.group.0, error, "the log cannot be cut");
         self.counters.failed_snapshots.fetch_add(1, Relaxed);
         // The first regular snapshot makes up for that of an initial state.
-        group.failed_snapshots.note(self.captured.max(1), cause, group.reserve.measure());
+        group.failed_snapshots.note(self.captured.max(1), cause, error, group.reserve.measure());
         group.announce();
         Ok(())
     }
@@ -324,6 +334,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let Answers { plain, once, control, is_news } = &mut self.answers;
         let mut woken = WakeBatch::default();
         let batch = &mut woken;
+        let has_changed = group.replica.status.applied() != self.applied.index.0;
         // Before the answers, so that a proposer finds its command's index applied.
         group.replica.set_applied(self.applied.index.0);
         pending.answer(plain.drain(..), batch);
@@ -337,6 +348,9 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             group.announce();
         }
         drop(woken);
+        if has_changed {
+            group.changes.fire();
+        }
         readers.give_turn(|| group.news.signal.fire());
         true
     }

@@ -144,7 +144,8 @@ impl<M: StateMachine> SharedState<M> {
         self.is_incomplete.store(true, Relaxed);
         let id = self.group.replica.group;
         let continues = self.group.store.continues_after().is_some();
-        let (records, position) = loading::load(&mut *machine, id, file, continues)?;
+        let is_cancelled = || self.group.shutdown.cancels_restores();
+        let (records, position) = loading::load(&mut *machine, id, file, continues, &is_cancelled)?;
         self.group.sessions.store(position.sessions.len(), Relaxed);
         self.group.shortest_session.store(position.sessions.shortest(), Relaxed);
         self.group.versions.publish(position.sessions.version);

@@ -354,7 +354,8 @@ mod tests {
                 let file = SnapshotFile::open(file, &path).unwrap();
                 let mut replayed = Transcript::default();
                 let (records, position) =
-                    loading::load(&mut replayed, group.replica.group, &file, false).unwrap();
+                    loading::load(&mut replayed, group.replica.group, &file, false, &|| false)
+                        .unwrap();
 
                 let place = format!("seed {seed}, round {round}");
                 let (live_records, live_sessions) = library_state::decode(&head.library).unwrap();

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::{
     Error,
+    causes::with_cause,
     machine::{TooDeep, Unreadable},
     reserve,
 };
@@ -37,10 +38,10 @@ impl SnapshotFailure {
     }
 
     /// The error of a call that has asked for the snapshot.
-    pub(crate) fn error(self) -> Error {
+    fn error(self, text: &str) -> Error {
         match self {
             Self::TooDeep => Error::Invalid(TooDeep::TEXT),
-            Self::Unreadable => Error::Invalid(Unreadable::TEXT),
+            Self::Unreadable => Error::Invalid(with_cause("a snapshot must read back", text)),
             Self::NoRoom => Error::DiskFull,
         }
     }
@@ -72,18 +73,19 @@ pub(crate) struct FailedSnapshots {
     last: Mutex<Option<Failed>>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Failed {
     index: u64,
     cause: SnapshotFailure,
+    text: String,
     /// The disk's free bytes afterwards.
     free_bytes: u64,
 }
 
 impl FailedSnapshots {
-    pub(crate) fn note(&self, index: u64, cause: SnapshotFailure, free_bytes: u64) {
+    pub(crate) fn note(&self, index: u64, cause: SnapshotFailure, text: String, free_bytes: u64) {
         let mut last = self.last.lock();
-        *last = Some(Failed { index, cause, free_bytes });
+        *last = Some(Failed { index, cause, text, free_bytes });
         self.index.store(index, SeqCst);
     }
 
@@ -94,14 +96,20 @@ impl FailedSnapshots {
 
     /// The cause of the last failure, if that was after the snapshot at `newest`.
     pub(crate) fn cause_after(&self, newest: u64) -> Option<SnapshotFailure> {
-        self.last.lock().filter(|it| it.index > newest).map(|it| it.cause)
+        self.last.lock().as_ref().filter(|it| it.index > newest).map(|it| it.cause)
+    }
+
+    /// The error of a call that has asked for the snapshot that failed last.
+    pub(crate) fn last_error(&self) -> Option<Error> {
+        self.last.lock().as_ref().map(|it| it.cause.error(&it.text))
     }
 
     /// Allows another attempt, if the last one lacked room and left less than `free_bytes`. Returns
     /// its index.
     pub(crate) fn retry_with(&self, free_bytes: u64) -> Option<u64> {
         let last = self.last.lock();
-        last.filter(|it| it.cause == SnapshotFailure::NoRoom && it.free_bytes < free_bytes)?;
+        last.as_ref()
+            .filter(|it| it.cause == SnapshotFailure::NoRoom && it.free_bytes < free_bytes)?;
         Some(self.index.swap(0, SeqCst)).filter(|index| *index > 0)
     }
 }

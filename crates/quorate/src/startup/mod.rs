@@ -204,7 +204,9 @@ pub(crate) fn open(
     let mut groups = BTreeMap::new();
     let news = Arc::default();
     let fence = &router.fence;
-    let shared = Surroundings { host: &host, news: &news, reader: &reader, fence, reserve };
+    let shutdown = &Arc::default();
+    let shared =
+        Surroundings { host: &host, news: &news, reader: &reader, fence, reserve, shutdown };
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
         let state = opening.open_bare_state(id, may_be_in_redb && config.has_redb)?;

@@ -215,6 +215,7 @@ impl Packets {
             return;
         }
         let Some(process) = self.process() else { return };
+        let _span = process.span.enter();
         let host = &process.host;
         let is_ours = cluster_id == host.identity.cluster_id;
         let (is_known, is_removed, is_connected) = {

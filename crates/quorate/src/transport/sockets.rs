@@ -124,6 +124,7 @@ impl Link for Sockets {
         );
         transport.deliver_within(move |deliver| {
             as_own(|| {
+                let _span = rounds.span.enter();
                 let mut lent = None;
                 let waker = rounds.host.without_wake(|| lent = deliver());
                 // No apply loop is shared: a state machine runs only on its own thread.

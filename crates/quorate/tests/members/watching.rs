@@ -22,7 +22,7 @@ async fn any_member_tells_of_a_new_leader_and_of_a_peer_that_lags() {
     assert_eq!(members[1].try_transfer_leader(3).await, Err(Error::Timeout));
     assert!(metric(&members[1], "quorate_log_syncs_total") >= 10);
     let text: String = members[1].metrics().iter().map(ToString::to_string).collect();
-    assert!(text.contains("# TYPE quorate_term gauge\nquorate_term "), "{text}");
+    assert!(text.contains("# TYPE quorate_term gauge\nquorate_term{group=\"0\"} "), "{text}");
     drop(members);
     assert_eq!(changes.next().await, None);
 }
