@@ -5,7 +5,8 @@
 //! concerned after the request has arrived ([`Call::Inspect`], which every release answers). A
 //! member is healthy if it answers, follows this leader, and durably holds everything that was
 //! committed when the check began. Members that lag are asked again at each tick, for one election
-//! timeout (Raft thesis 4.2.1).
+//! timeout (Raft thesis 4.2.1). A member whose disk hangs answers too, so for a change of members
+//! the leader appends an entry without effect, which a healthy member must have stored.
 //!
 //! A member that fails between its answer and the commit of the change is not noticed.
 
@@ -18,12 +19,13 @@ use std::{
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_etcd_api::backend::ServerError;
-use quorate_etcd_proto::inspect::RaftResponse;
+use quorate_etcd_kv::Command;
+use quorate_etcd_proto::{etcdserverpb::LeaseCheckpointRequest, inspect::RaftResponse};
 use quorate_host::{
     Inspection, Waiter,
     oneshot::{Slot, Wait, WakeBatch},
 };
-use quorate_node::PeerMessage;
+use quorate_node::{PeerMessage, Scope};
 use quorate_raft::{Index, NodeId};
 
 use crate::messages::{Answer, Call};
@@ -57,8 +59,16 @@ pub(crate) fn begin(
     let began = shared.host.clock.now();
     let done = Box::new(done);
     let id = shared.calls.next_id();
-    checks.insert(id, Check { requirement, term, commit, applied, began, healthy, done });
+    let probes = !requirement.voters.is_empty();
+    let probe = if probes { seen.last.index.next() } else { Index(0) };
+    checks.insert(id, Check { requirement, term, commit, applied, probe, began, healthy, done });
     drop(checks);
+    if probes {
+        let server = Arc::downgrade(shared);
+        let ask_again = move |_| server.upgrade().iter().for_each(|it| advance(it, id));
+        let nothing = Command::LeaseCheckpoint(LeaseCheckpointRequest::default());
+        shared.propose(&nothing, Scope::LeaderOf(term), Some(Waiter::Call(Box::new(ask_again))));
+    }
     advance(shared, id);
 }
 
@@ -118,7 +128,8 @@ pub(crate) fn take_reply(
     let report = RaftResponse::decode(encoded).ok()?;
     let follows = (report.term, report.leader) == (check.term.0, shared.host.identity.me.0);
     // Only the committed part of its log is known to match the leader's.
-    let has_log = report.commit.min(report.durable) >= check.commit.0;
+    let has_log =
+        report.commit.min(report.durable) >= check.commit.0 && report.durable >= check.probe.0;
     let has_state = check.requirement.candidate != Some(from) || report.applied >= check.applied.0;
     if follows && has_log && has_state {
         check.healthy.insert(from, Index(report.applied));

@@ -55,6 +55,8 @@ pub(crate) struct Check {
     pub(crate) term: Term,
     pub(crate) commit: Index,
     pub(crate) applied: Index,
+    /// The index of an entry that was appended since; 0 if none is needed.
+    pub(crate) probe: Index,
     pub(crate) began: Mono,
     pub(crate) healthy: Healthy,
     pub(crate) done: Done,

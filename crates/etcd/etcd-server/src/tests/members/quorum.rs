@@ -40,6 +40,16 @@ fn change_right_after_a_death_is_refused() {
 }
 
 #[test]
+fn change_that_needs_a_hung_disk_is_refused_in_an_idle_cluster() {
+    let (mut cluster, [leader, hung, sound]) = three(&ServerConfig::default());
+    cluster.hung_logs.insert(hung);
+    let [hung, sound] = [hung, sound].map(|it| MembersChange::Remove(id(&cluster, it)));
+    assert_eq!(change(&mut cluster, leader, sound), Err(MembersError::NotEnoughStarted));
+    change(&mut cluster, leader, hung).unwrap();
+    put(&mut cluster, leader, 2);
+}
+
+#[test]
 fn leaving_leader_hands_over_to_a_living_voter() {
     for distance in 1..5 {
         let mut cluster = Cluster::new(5, &ServerConfig::default());

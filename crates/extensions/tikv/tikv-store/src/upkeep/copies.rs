@@ -64,12 +64,14 @@ impl CopyCheck {
 
 impl RegionStore {
     /// Allows the change to `next` if a verified copy and a majority outlast each replica that is
-    /// removed.
+    /// removed. A store whose disk is full or hangs still answers, so only replicas that have
+    /// stored an entry behind `began` count for that majority.
     pub(super) fn check_change(
         &self,
         leader: &RegionReplica,
         next: &Membership,
         check: &CopyCheck,
+        began: Index,
     ) -> Result<(), UnsafeStep> {
         let now = &leader.descriptor.members;
         let is_up = |member: NodeId| self.is_current(leader, member.into());
@@ -80,6 +82,12 @@ impl RegionStore {
             || now.voters.iter().all(|it| {
                 !is_up(*it) || !is_sound(*it) || check.checksums.contains_key(&store(*it))
             });
+        let view = self.node.view(leader.region().group());
+        let has_stored = |member: NodeId| {
+            let mut peers = view.iter().flat_map(|view| view.peers());
+            member == leader.id.member()
+                || peers.any(|it| it.node == member && it.match_index > began)
+        };
         let copy = |member: NodeId| {
             let is_learner = now.learners.contains(&member);
             let is_new = is_learner && next.voters.contains(&member);
@@ -91,7 +99,7 @@ impl RegionStore {
             } else {
                 CopyState::Damaged
             };
-            ReplicaCopy { holder: member.0, is_up: is_up(member), state }
+            ReplicaCopy { holder: member.0, is_up: is_up(member) && has_stored(member), state }
         };
         let (staying, leaving): (Vec<_>, Vec<_>) =
             now.members().into_iter().partition(|member| next.contains(*member));

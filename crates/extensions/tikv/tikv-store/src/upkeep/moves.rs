@@ -22,6 +22,8 @@ pub(super) struct Move {
     discard: Option<ReplicaId>,
     /// The known state of the copies that would remain after the next change.
     check: Option<CopyCheck>,
+    /// The leader's applied index when the move began.
+    began: Index,
     deadline: Mono,
     responder: Option<OrderResponder>,
 }
@@ -37,7 +39,9 @@ impl RegionStore {
         let earlier = self.upkeep.moves.remove(&region);
         // The earlier order gets `Undetermined`: its last change may be in the log already.
         let (discard, check) = earlier.map_or((None, None), |it| (it.discard, it.check));
-        self.upkeep.moves.insert(region, Move { stores, discard, check, deadline, responder });
+        let began = self.replicas.get(region).map_or_default(|it| it.applied.index);
+        let goal = Move { stores, discard, check, began, deadline, responder };
+        self.upkeep.moves.insert(region, goal);
         self.advance_move(region);
     }
 
@@ -53,7 +57,8 @@ impl RegionStore {
         let deadline = self.now.after(nanos(self.config.move_timeout));
         // Learners are left over from a move that was given up, perhaps since their stores are ill.
         let stores = replica.descriptor.voter_stores();
-        let idle = Move { stores, discard: None, check: None, deadline, responder: None };
+        let began = replica.applied.index;
+        let idle = Move { stores, discard: None, check: None, began, deadline, responder: None };
         self.upkeep.moves.entry(region).or_insert(idle).discard = Some(damaged);
     }
 
@@ -106,7 +111,8 @@ impl RegionStore {
         let conf_version = replica.descriptor.epoch.conf_version;
         let check = goal.check.take().filter(|check| check.conf_version == conf_version);
         let mut check = check.unwrap_or_else(|| CopyCheck::new(replica));
-        let is_safe = self.check_change(replica, &to, &check).is_ok();
+        let began = goal.began;
+        let is_safe = self.check_change(replica, &to, &check, began).is_ok();
         let from = replica.descriptor.members.clone();
         let may_be_whole = to.voters.iter().any(|it| !self.is_known_damaged(replica, (*it).into()));
         let pause_ns = nanos(self.config.election_timeout);

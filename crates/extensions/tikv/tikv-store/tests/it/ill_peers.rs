@@ -92,6 +92,18 @@ fn leader_hands_over_if_it_cannot_reach_the_voter_that_a_move_needs() {
     rig.put(2, "a", "1");
 }
 
+#[test]
+fn region_gives_up_no_voter_while_the_rest_would_need_a_hung_disk() {
+    let mut rig = led_by_store_1(&[]);
+    rig.running[&2].ports.holds_log.store(true, Relaxed);
+    let (handle, status) = rig.leader(2);
+    handle.order(RegionId(2), status.descriptor.epoch, place(&[1, 2]), drop);
+    rig.run(1_500);
+    rig.put(2, "a", "1");
+    rig.running[&2].ports.holds_log.store(false, Relaxed);
+    rig.move_to(2, &[1, 2]);
+}
+
 fn is_merging(rig: &Rig) -> bool {
     rig.running[&1].store.replicas().any(|it| it.status.is_merging)
 }
