@@ -74,8 +74,8 @@ fn advice(error: &anyhow::Error) -> Option<anyhow::Error> {
     if let Some(OldCopy { cause, .. }) = error.downcast_ref() {
         return Some(anyhow!(
             "{cause}. Put the directory back as it was when the member last ran, or \
-             {REPLACE_ADVICE}. If no majority is left for that, force a new cluster on the member \
-             with the newest data"
+             {REPLACE_ADVICE}. If no majority is left for that, start all members: those that \
+             stay without a vote log how far their logs go"
         ));
     }
     if let Some(corrupt @ DataDirError::GenerationsCorrupt(_)) = error.downcast_ref() {

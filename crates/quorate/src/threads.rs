@@ -114,6 +114,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
             process.tick()?;
             process.look_for_old_cluster(&link)?;
             process.probe_leaders();
+            process.check_only_start(&link)?;
             link.tick();
             add_appliers(&process, &mut appliers.lock())?;
             let rests = process.group_count() > 1;

@@ -41,6 +41,9 @@ use crate::{directories, initial_auth, members, new_cluster};
 /// Why a member that has paused for its full disk is not ready.
 pub(crate) const PAUSED: &str = "its disk is full, so it takes no entries; use another member";
 
+/// Why a member that stays up without a vote is not ready.
+pub(crate) const OLD_COPY: &str = "its data directory is an old copy; use another member";
+
 /// Refuses a call that needs the other members while this one is paused.
 pub(crate) fn refuse_if_paused(shared: &Shared) -> Result<(), ServerError> {
     #[cold]
@@ -78,6 +81,8 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
     let status = &shared.replica.status;
     Some(if shared.readiness.is_closed() {
         PAUSED.to_owned()
+    } else if shared.old_copy.is_without_vote() {
+        OLD_COPY.to_owned()
     } else if shared.replica.snapshot_without_room().is_some() {
         "its disk has no room for the snapshot that it needs; use another member".to_owned()
     } else if shared.replica.receives_snapshot() {

@@ -34,6 +34,7 @@ const ANSWER_PERIODS: u32 = 2;
 pub(crate) enum Cause {
     Paused,
     Conflict,
+    OldCopy,
     Lagging,
     NotReady,
     NoLeader,
@@ -44,6 +45,7 @@ impl Cause {
         match self {
             Self::Paused => crate::readiness::PAUSED,
             Self::Conflict => "its log conflicts with the leader's; use another member",
+            Self::OldCopy => crate::readiness::OLD_COPY,
             Self::Lagging => "its log or its state does not keep up; use another member",
             Self::NotReady => "it is not ready; use another member",
             Self::NoLeader => "it knows no leader; use another member",
@@ -65,6 +67,8 @@ pub(crate) fn cause(shared: &Shared) -> Option<Cause> {
         Some(Cause::Paused)
     } else if shared.replica.has_conflict() {
         Some(Cause::Conflict)
+    } else if shared.old_copy.is_without_vote() {
+        Some(Cause::OldCopy)
     } else if !shared.readiness.serves() {
         Some(Cause::NotReady)
     } else if shared.redirect.lags.load(Relaxed) || shared.replica.receives_snapshot() {

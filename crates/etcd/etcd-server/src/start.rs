@@ -224,6 +224,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     opening.add(&replica, machine.applied(), installed, group);
     let further = open(&mut opening)?;
     let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
+    guard.check_start().map_err(|it| ServerStartError::Generations(it.into()))?;
     guard.count_start(seed).map_err(ServerStartError::DataDir)?;
     crate::new_cluster::begin(&shared);
     readiness::begin(&shared);

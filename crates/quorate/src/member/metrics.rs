@@ -241,6 +241,11 @@ impl<M: StateMachine> Member<M> {
             ("quorate_files_without_room_total", "Snapshots, copies and backups that had no room."),
             reserve.refused_files.load(Relaxed),
         ));
+        let guard = self.process().guard();
+        let old = ("quorate_old_copy", "1 while this member has no vote as an old copy.");
+        samples.push(sample(MetricKind::Gauge, old, guard.is_old().into()));
+        let left = ("quorate_members_left_behind", "Members that a restored majority ignores.");
+        samples.push(sample(MetricKind::Gauge, left, guard.left_behind().len() as u64));
         let free = ("quorate_disk_free_bytes", "The free space on the disk of the log.");
         samples.extend(reserve.free_bytes().map(|bytes| sample(MetricKind::Gauge, free, bytes)));
         samples

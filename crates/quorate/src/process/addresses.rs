@@ -93,6 +93,21 @@ impl Process {
         self.addresses.lock().peers.entry(node).or_default().is_reached = is_reached;
     }
 
+    /// Whether `node` is reached at another address than this one. A caller that gives this one
+    /// then runs on a copy of its directory.
+    pub(crate) fn is_reached_elsewhere(&self, node: NodeId, address: &str) -> bool {
+        let addresses = self.addresses.lock();
+        let is_elsewhere = |it: &Dialled| !it.current.is_empty() && it.current != address;
+        addresses.peers.get(&node).is_some_and(|it| it.is_reached && is_elsewhere(it))
+    }
+
+    /// The address of some peer that is reached.
+    pub(super) fn reached_address(&self) -> Option<String> {
+        let addresses = self.addresses.lock();
+        let mut reached = addresses.peers.values().filter(|it| it.is_reached);
+        reached.find(|it| !it.current.is_empty()).map(|it| it.current.clone())
+    }
+
     /// Notes that a peer has called from `address`. One that is known for it is dialled at once.
     pub(super) fn note_announced(&self, node: NodeId, address: &str) {
         let configured = self.number_of(node).and_then(|id| self.config.members.get(&id));
@@ -136,6 +151,7 @@ impl Process {
         let has_moved = |it: &&Record| it.node == sender && it.is_live() && it.address != address;
         if let Some(record) = records.members.iter().find(has_moved)
             && self.first.replica.status.leader().is_some()
+            && !self.is_reached_elsewhere(sender, &address)
         {
             let change = Command::Change(self.seed().into(), Change::Move(record.id, address));
             self.first.propose(&change, Scope::Anywhere, None);

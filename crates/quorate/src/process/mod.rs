@@ -27,6 +27,7 @@ mod retirement;
 mod room;
 mod roster;
 mod routes;
+mod second_start;
 mod session_clock;
 mod shutdown;
 mod signal;
@@ -110,6 +111,7 @@ pub(crate) struct Process {
     reports: Mutex<Reports>,
     other_clusters: Mutex<OtherClusters>,
     old_copy: OldCopyGuard,
+    second_start: Mutex<second_start::SecondStart>,
     /// The removed nodes that are still in the first group, and since when these are the ones.
     leaving: Mutex<(Mono, BTreeSet<NodeId>)>,
     pub(crate) news: Arc<News>,
@@ -171,6 +173,7 @@ impl Process {
             has_earlier_release: AtomicBool::new(false),
             reports: Mutex::default(),
             other_clusters: Mutex::default(),
+            second_start: Mutex::default(),
             leaving: Mutex::default(),
             ended: Ended::default(),
             stops_async: Arc::default(),

@@ -129,7 +129,7 @@ impl Process {
             // A second bootstrap has drawn a new directory id, and an old copy has the known one.
             let directory = this.host.peer_info().directory;
             if old.take_if(|it| it.knows(this.host.identity.me, directory)).is_some() {
-                this.guard().end_as_seen_later(&this.peer_name(node), None);
+                this.guard().take_word_of(&this.peer_name(node));
             }
             let others =
                 if is_restored { this.find_restored_otherwise(&*link) } else { Vec::new() };

@@ -28,6 +28,7 @@ pub(crate) struct Roster {
     pub(crate) known: Vec<Record>,
     voters: BTreeSet<NodeId>,
     /// The nodes whose directory ids it has seen, and a [`fingerprint`] of each such directory.
+    /// Also the [marks](Process::teller_marks) of the process that tells it.
     pub(crate) started: BTreeSet<NodeId>,
 }
 
@@ -77,6 +78,12 @@ fn fingerprint(node: NodeId, directory: DirectoryId) -> NodeId {
 }
 
 impl Process {
+    /// Two numbers by which a process recognises a roster of its own member, and one of its own.
+    pub(super) fn teller_marks(&self) -> [NodeId; 2] {
+        let secrets = [!self.host.peer_info().directory.0, self.old_copy.process_tag().into()];
+        secrets.map(|secret| fingerprint(self.host.identity.me, DirectoryId(secret)))
+    }
+
     /// The encoded roster. A `damaged` member, which the transport has no connection with, is
     /// replaced if its directory id proves its identity, and no group needs its files.
     pub(crate) fn roster(&self, damaged: Option<Damaged>) -> Vec<u8> {
@@ -95,7 +102,8 @@ impl Process {
         let nodes = known.iter().map(|record| record.node);
         let nodes = nodes.filter(|node| self.host.knows_any_directory(*node));
         let hashed = |node| self.host.directory_of(node).map(|it| fingerprint(node, it));
-        let started = nodes.flat_map(|node| [Some(node), hashed(node)]).flatten().collect();
+        let started = nodes.flat_map(|node| [Some(node), hashed(node)]).flatten();
+        let started = started.chain(self.teller_marks()).collect();
         Encoder::collect(|to| {
             to.raw(MAGIC).u64(self.host.identity.cluster_id).u64(self.config.name_hash());
             to.u64(self.first.replica.status.applied()).list(&known, |to, it| it.encode(to));

@@ -253,6 +253,7 @@ pub(crate) fn open(
     let seed = opening.draw();
     opening.free_inherited_ids()?;
     let (raft, log) = opening.start(node, seed)?;
+    process.guard().check_start()?;
     process.guard().count_start(seed)?;
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };

@@ -239,6 +239,8 @@ impl Packets {
             host.is_removed(from);
         } else if is_removed {
             reply(Kind::Removed, &[]);
+        } else if !is_known && process.is_reached_elsewhere(from, address) {
+            tracing::debug!(address, "a packet of a second process of a member is dropped");
         } else {
             if !is_known {
                 process.found_at(from, address.clone());

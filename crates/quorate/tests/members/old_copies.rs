@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path};
 
+use quorate::Config;
+
 use super::cluster::*;
 
 fn copy(from: &Path, to: &Path) {
@@ -22,27 +24,115 @@ fn swap(one: &Path, other: &Path) {
     }
 }
 
+/// Runs all members until each has applied `numbers`, and has stored the others' starts.
+async fn run_all(cluster: &Cluster, numbers: std::ops::Range<u64>) -> Vec<Node> {
+    let members = cluster.start_all();
+    add(&members[0], numbers.clone()).await;
+    for (id, member) in (1..).zip(&members) {
+        has(member, numbers.end).await;
+        // Its own list has as many starts as each peer's.
+        until(async || {
+            let file = fs::read(cluster.dir(id).join("generation")).unwrap();
+            let (words, _) = file[33..].as_chunks();
+            let words: Vec<_> = words.iter().map(|it| u64::from_le_bytes(*it)).collect();
+            let peers = &words[usize::try_from(2 + 3 * words[0]).unwrap()..];
+            let (peers, _) = peers.as_chunks::<4>();
+            peers.iter().filter(|it| it[1] == words[0]).count() == members.len() - 1
+        })
+        .await;
+    }
+    members
+}
+
+/// Three stopped members, of which the first two are put back. Only the third has 2 and 3.
+async fn with_two_old_snapshots(port: u16) -> Cluster {
+    let cluster = Cluster::new(port, 3);
+    let aside = |id| cluster.root.path().join(format!("copy-{id}"));
+    run_all(&cluster, 0..2).await;
+    for id in [1, 2] {
+        copy(&cluster.dir(id), &aside(id));
+    }
+    run_all(&cluster, 2..4).await;
+    for id in [1, 2] {
+        swap(&cluster.dir(id), &aside(id));
+    }
+    cluster
+}
+
+fn has_evidence(cluster: &Cluster, id: u64) -> bool {
+    let file = fs::read(cluster.dir(id).join("generation")).unwrap();
+    String::from_utf8_lossy(&file).contains("has seen it")
+}
+
 #[tokio::test]
-async fn old_copy_elects_no_leader_after_all_members_restart() {
-    let cluster = Cluster::new(28561, 2);
+async fn old_copy_elects_no_leader_and_ends_once_a_majority_is_back() {
+    let cluster = Cluster::new(28561, 3);
     let dir = cluster.dir(2);
     let aside = cluster.root.path().join("copy");
-    add(&cluster.start_all()[0], 0..2).await;
+    run_all(&cluster, 0..2).await;
     copy(&dir, &aside);
-    add(&cluster.start_all()[0], 2..4).await;
+    run_all(&cluster, 2..4).await;
     swap(&dir, &aside);
     // Starts that no peer sees do not make up for the one that the copy lacks.
     for _ in 0..3 {
         drop(cluster.start(2));
     }
-    let members = cluster.start_all();
-    let why = end_of(&members[1]).await;
+    let [first, old] = [1, 2].map(|id| cluster.start(id));
+    until(async || has_evidence(&cluster, 2)).await;
+    assert_eq!(metric(&old, "quorate_old_copy"), 1);
+    assert_eq!(metric(&first, "quorate_leader_changes_total"), 0);
+    let _third = cluster.start(3);
+    let why = end_of(&old).await;
     assert!(why.contains("member 1 has seen it") && why.contains("replace_member"), "{why}");
-    assert_eq!(metric(&members[0], "quorate_leader_changes_total"), 0);
-    drop(members);
-    assert!(refusal(cluster.config(2)).contains("is an old copy"));
     swap(&dir, &aside);
-    has(&cluster.start_all()[1], 4).await;
+    has(&cluster.start(2), 4).await;
+}
+
+#[tokio::test]
+async fn snapshots_of_different_times_serve_the_newest_data_once_all_voters_run() {
+    let cluster = with_two_old_snapshots(28577).await;
+    let [third, first] = [3, 1].map(|id| cluster.start(id));
+    until(async || has_evidence(&cluster, 1)).await;
+    let second = cluster.start(2);
+    for member in [&first, &second, &third] {
+        has(member, 4).await;
+    }
+    until(async || !has_evidence(&cluster, 1)).await;
+}
+
+#[tokio::test]
+async fn late_member_ends_no_majority() {
+    let cluster = with_two_old_snapshots(28578).await;
+    let mut majority = [1, 2].map(|id| cluster.start(id));
+    add(&majority[0], 2..3).await;
+    has(&majority[1], 3).await;
+    for restarts in [false, true] {
+        if restarts {
+            drop(majority);
+            majority = [1, 2].map(|id| cluster.start(id));
+        }
+        let late = cluster.start(3);
+        let all = [&majority[0], &majority[1], &late];
+        until(async || all.iter().all(|it| metric(it, "quorate_members_left_behind") == 1)).await;
+        let next = 3 + u64::from(restarts);
+        add(&majority[1], next..next + 1).await;
+        has(&majority[0], next + 1).await;
+        assert_eq!(all.map(|it| metric(it, "quorate_old_copy")), [0; 3]);
+        assert_eq!(metric(&late, "quorate_leader_changes_total"), 0);
+    }
+}
+
+#[tokio::test]
+async fn started_copy_ends_and_its_member_goes_on() {
+    let cluster = Cluster::new(28600, 2);
+    let members = run_all(&cluster, 0..1).await;
+    let aside = cluster.root.path().join("copy");
+    copy(&cluster.dir(2), &aside);
+    let elsewhere = [(1, cluster.address(1)), (2, cluster.address(3))];
+    let why = end_of(&started(Config::founder(aside, 2, elsewhere))).await;
+    assert!(why.contains("is a copy of its directory"), "{why}");
+    has(&members[1], 1).await;
+    assert!(!has_evidence(&cluster, 2));
 }
 
 #[tokio::test]
@@ -79,23 +169,25 @@ async fn leader_of_a_further_group_notices_a_shortened_log() {
 
 #[tokio::test]
 async fn copy_of_a_running_member_is_noticed() {
-    let cluster = Cluster::new(28563, 2);
+    let cluster = Cluster::new(28563, 3);
     let mut members = cluster.start_all();
     let path = cluster.dir(2).join("generation");
     add(&members[0], 0..1).await;
     let mut seen = vec![fs::read(&path).unwrap()];
-    // Each change while the log is written is a step. The first is announced before the second.
+    // The first changes may store the peers' starts. The later ones are steps, of which the first
+    // is announced before the second.
     until(async || {
         add(&members[0], 0..1).await;
         seen.push(fs::read(&path).unwrap());
         seen.dedup();
-        seen.len() > 3
+        seen.len() > 4
     })
     .await;
-    members.pop();
+    members.remove(1);
     fs::write(&path, &seen[0]).unwrap();
-    assert!(end_of(&cluster.start(2)).await.contains("is an old copy"));
-    drop(members);
+    let old = cluster.start(2);
+    assert!(end_of(&old).await.contains("is an old copy"));
+    drop((old, members));
     add(&forced(cluster.config(2)), 0..1).await;
 }
 

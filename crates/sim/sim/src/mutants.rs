@@ -170,6 +170,12 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(321, "a member runs on from an old copy of its volume", "Quorate, 0.5.0"),
     of(322, "a bad block of the state ends the member", "Quorate, 0.5.0"),
     of(323, "a connection is dead without a pong, however much data it moves", "Quorate, 0.5.0"),
+    of(324, "a started copy makes its running member an old copy", "Quorate, 0.6.0"),
+    of(325, "one peer's word takes the votes of a majority that serves", "Quorate, 0.6.0"),
+    of(326, "an old copy ends although nobody can replace it", "Quorate, 0.6.0"),
+    of(327, "snapshots of different times never serve", "Quorate, 0.6.0"),
+    of(328, "an old copy votes again while a voter is absent", "Raft paper, figure 2"),
+    of(329, "an old copy elects a log that lacks what it acknowledged", "Raft paper, 5.4.1"),
     of(330, "a batch counts as durable when the next one's sync begins", "Raft paper, figure 2"),
 ];
 

@@ -51,7 +51,7 @@ crate::finding_codes! {
 
     ENTRIES_LOST = "entries-lost",
         "A member came back without entries or votes that it had acknowledged.",
-        "Its disk loses synced writes, or an older copy of its directory was put back. Unless it has itself replaced, run `quorate ctl member replace`.";
+        "Its disk loses synced writes, or an older copy of its directory was put back. Start all members: it then catches up, or has itself replaced. If it still does neither, run `quorate ctl member replace`.";
 
     MEMBER_WIPED = "member-wiped",
         "A member came back with a different data directory, and its peers refuse it.",

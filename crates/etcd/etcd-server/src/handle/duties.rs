@@ -91,7 +91,8 @@ impl Subsystem for KeySpace {
         let Shared { config, metrics, replica, .. } = &*handle.0;
         examination::examine_key_space(&handle, metrics, None, report);
         let paused = crate::room::finding(&handle.0);
-        if paused.is_some() {
+        let old_copy = crate::shared::old_copy::own_finding(&handle.0.old_copy);
+        if paused.is_some() || old_copy.is_some() {
             // It ignores the leader, and does not catch up.
             report.findings.retain(|it| it.code != NO_LEADER.name && it.code != CATCHING_UP.name);
         }
@@ -111,13 +112,18 @@ impl Subsystem for KeySpace {
         // The remedy, a replacement, ends the finding.
         let members = handle.members();
         let losses = replica.losses_of(|lost| members.iter().any(|member| member.id == lost.0));
-        let old_peers = handle.0.old_copy.old_peers();
+        let mut old_peers = handle.0.old_copy.old_peers();
+        // Those that have gone on with a majority are not the ones to replace.
+        if !handle.0.old_copy.left_behind().is_empty() {
+            old_peers.clear();
+        }
         let copies = members.iter().filter(|it| old_peers.contains(&NodeId(it.id))).map(|it| {
             format!("Member {} has started on an old copy of its data directory.", it.name)
         });
         let losses = losses.into_iter().chain(copies).map(|it| ENTRIES_LOST.finding(Warning, it));
         let foreign = crate::shared::old_copy::foreign_findings(&handle.0.old_copy);
-        report.check("agreement of the logs", conflicts.chain(foreign).chain(losses));
+        let apart = foreign.chain(crate::shared::old_copy::parted_findings(&handle.0));
+        report.check("agreement of the logs", conflicts.chain(apart).chain(old_copy).chain(losses));
         let restore = crate::unfinished_restore::findings(&handle.0);
         if !restore.is_empty() {
             report.check("the restore", restore);

@@ -7,7 +7,7 @@ use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
 
 use super::Handle;
-use crate::members::{found_at, health_check, replacement, roster};
+use crate::members::{MemberListing, found_at, health_check, replacement, roster};
 use crate::peer_calls::dispatch;
 use crate::shared::connections;
 use crate::{directories, members, room};
@@ -108,6 +108,15 @@ impl Handle {
     /// The encoded member list, for a new member that [joins](crate::join).
     pub fn roster(&self) -> Vec<u8> {
         roster(&self.0)
+    }
+
+    /// Whether another process that runs as this member has sent this [member list](Self::roster).
+    pub fn is_from_other_process(&self, told: Vec<u8>) -> bool {
+        let identity = &self.0.host.identity;
+        MemberListing::read(&[told]).unwrap_or_default().iter().any(|it| {
+            (it.cluster_id, it.told_by) == (identity.cluster_id, identity.me.0)
+                && it.process != self.0.old_copy.process_tag()
+        })
     }
 
     /// Takes a request to replace a member whose files are damaged, which proves its identity with

@@ -31,6 +31,9 @@ pub(crate) struct MemberListing {
     /// The voters of which the sender knows no start. Release 0.1.3 names none.
     #[prost(uint64, repeated, tag = "6")]
     pub(crate) never_met: Vec<u64>,
+    /// Tells the sender's process from another one of the same member. Release 0.6.0 sends none.
+    #[prost(uint32, tag = "7")]
+    pub(crate) process: u32,
 }
 
 impl MemberListing {
@@ -84,7 +87,8 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
     };
     let never_met = members.iter().filter(|one| !one.is_learner && !has_started(one));
     let never_met = never_met.map(|one| one.id).collect();
-    MemberListing { cluster_id, members, command_version, applied, told_by, never_met }
+    let process = shared.old_copy.process_tag();
+    MemberListing { cluster_id, members, command_version, applied, told_by, never_met, process }
         .encode_to_vec()
 }
 

@@ -26,7 +26,6 @@ pub(crate) mod strict_reconfig;
 
 pub(crate) use authorization::require_root;
 pub use error::JoinError;
-#[cfg(test)]
 pub(crate) use join::MemberListing;
 pub(crate) use join::roster;
 pub use join::{join, join_by};

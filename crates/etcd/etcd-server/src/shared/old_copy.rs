@@ -1,6 +1,9 @@
 //! The server's side of the host's [guard](OldCopyGuard) against an old copy of the directory.
 
-use quorate_duties::{HealthFinding, Severity, codes::members::LOG_CONFLICT};
+use quorate_duties::{
+    HealthFinding, Severity,
+    codes::members::{ENTRIES_LOST, LOG_CONFLICT},
+};
 use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_host::{GuardSettings, GuardedProgram, OldCopyGuard};
 use quorate_node::PeerMessage;
@@ -47,6 +50,33 @@ pub(crate) fn foreign_findings(
             "Stop the members, and save each side with `quorate backup save --data-dir`. Then \
              restore the side that you want to keep with --others-join.",
         )
+    })
+}
+
+/// The finding of a member that stays up on an old copy.
+pub(crate) fn own_finding(guard: &OldCopyGuard) -> Option<HealthFinding> {
+    let what = format!("This member has no vote: {}.", guard.why_without_vote()?);
+    Some(ENTRIES_LOST.finding(Severity::Critical, what).with_remedy(
+        "Start all members. If one is lost for good and no majority is left, force a new cluster \
+         from the member whose log ends last. If the logs contradict each other, first save each \
+         with `quorate backup save DIR --data-dir DATA`.",
+    ))
+}
+
+/// A finding for each member that was left behind when a majority went on from old copies. Both
+/// sides name the same member.
+pub(crate) fn parted_findings(shared: &Shared) -> impl Iterator<Item = HealthFinding> + use<> {
+    let names = shared.old_copy.left_behind().into_iter().map(|member| format!("{:x}", member.0));
+    names.chain(shared.old_copy.parted_stranger()).map(|member| {
+        let what = format!(
+            "Member {member} has another log, and is ignored: a majority was put back to an older \
+             state, and has gone on from there. Both sides may have acknowledged writes."
+        );
+        LOG_CONFLICT.finding(Severity::Critical, what).with_remedy(format!(
+            "Stop member {member}, and save its data with `quorate backup save DIR --data-dir \
+             DATA`. Then run `quorate ctl member replace {member}` at the majority, and start it \
+             with an empty directory."
+        ))
     })
 }
 

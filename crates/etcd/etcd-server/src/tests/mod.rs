@@ -11,6 +11,7 @@ mod features;
 mod flight;
 mod hand_over;
 mod held;
+mod histories;
 mod idle;
 mod install;
 mod install_crashes;

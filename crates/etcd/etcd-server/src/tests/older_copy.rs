@@ -55,13 +55,56 @@ fn end_of(cluster: &mut Cluster, member: usize, copy: MemoryVfs) -> String {
     cluster.run_until(|cluster| cluster.ended.is_some());
     let error = cluster.ended.as_ref().unwrap();
     assert!(needs_replacement(error) && !cluster.handle(member).serves(), "{error:#}");
-    assert!(needs_replacement(&cluster.start_without(member, &[]).unwrap_err()));
     error.to_string()
 }
 
-fn reports_lost_entries(cluster: &Cluster, member: usize) -> bool {
+/// Starts a member on an old copy that nobody can replace, and returns why it has no vote.
+fn stay_of(cluster: &mut Cluster, member: usize, copy: MemoryVfs) -> String {
+    cluster.put_back(member, copy);
+    cluster.run_until(|cluster| cluster.handle(member).0.old_copy.is_without_vote());
+    cluster.pass_ms(4_000);
+    let why = finding(cluster, member, "entries-lost").unwrap();
+    assert!(why.contains("Its log ends at") && !cluster.handle(member).serves(), "{why}");
+    why
+}
+
+fn finding(cluster: &Cluster, member: usize, code: &str) -> Option<String> {
     let report = cluster.handle(member).0.metrics.subsystems.examine();
-    report.findings.iter().any(|it| it.code == "entries-lost")
+    report.findings.into_iter().find(|it| it.code == code).map(|it| it.what)
+}
+
+/// Three members whose first two were put back to snapshots from long before that of the third.
+/// Only that one has the keys 1 to 4.
+fn with_two_old_snapshots() -> Cluster {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let leader = cluster.leader();
+    put(&mut cluster, leader, 0..1);
+    let copies = [0, 1].map(|member| cluster.copy_disk(member));
+    put(&mut cluster, leader, 1..5);
+    cluster.pass_ms(4_500);
+    for (member, copy) in copies.into_iter().enumerate() {
+        cluster.put_back(member, copy);
+    }
+    cluster.crash_all();
+    cluster
+}
+
+/// Reports the connections between the members that are not cut off.
+fn connect(cluster: &Cluster) {
+    let up = || (0..3).filter(|it| !cluster.cut.contains(it)).map(|it| cluster.handle(it));
+    for (one, other) in up().flat_map(|one| up().map(move |other| (one.clone(), other))) {
+        if one.membership().me != other.membership().me {
+            one.peer_connected(other.membership().me);
+        }
+    }
+}
+
+fn revisions(cluster: &Cluster) -> [i64; 3] {
+    [0, 1, 2].map(|member| cluster.handle(member).reader().revision())
+}
+
+fn reports_lost_entries(cluster: &Cluster, member: usize) -> bool {
+    finding(cluster, member, "entries-lost").is_some()
 }
 
 #[test]
@@ -80,12 +123,14 @@ fn old_copy_elects_no_leader_and_is_replaced_once_a_majority_is_back() {
     put(&mut cluster, leader, 1..2);
     cluster.cut = [leader].into();
     cluster.crash(behind);
-    assert!(end_of(&mut cluster, old, copy).contains("has seen it in a later state"));
-    cluster.pass_ms(5_000);
+    assert!(stay_of(&mut cluster, old, copy).contains("has seen it in a later state"));
     assert_eq!(cluster.handle(behind).status().leader, None);
     assert!(reports_lost_entries(&cluster, behind));
 
     cluster.cut.clear();
+    cluster.may_end = Some(old);
+    cluster.run_until(|cluster| cluster.ended.is_some());
+    assert!(needs_replacement(cluster.ended.as_ref().unwrap()));
     let leader = cluster.leader();
     put(&mut cluster, leader, 2..3);
     let config = cluster.config_mut(old).clone();
@@ -125,7 +170,7 @@ fn copy_of_a_running_member_is_found_without_its_leader() {
     cluster.pass_ms(4_500);
     cluster.cut.insert(leader);
     cluster.crash((leader + 2) % 3);
-    assert!(end_of(&mut cluster, follower, copy).contains("has seen it in a later state"));
+    assert!(stay_of(&mut cluster, follower, copy).contains("has seen it in a later state"));
 }
 
 #[test]
@@ -147,7 +192,89 @@ fn first_member_believes_a_caller_that_joined_after_the_copy() {
     let evidence = caller.evidence_for(first.membership().me).unwrap();
     cluster.handle(0).take_evidence(caller.membership().me, &evidence, "m1:2380");
     cluster.run_until(|cluster| cluster.ended.is_some());
+    assert!(needs_replacement(&cluster.start_without(0, &[]).unwrap_err()));
     assert!(needs_replacement(&cluster.ended.unwrap()));
+}
+
+#[test]
+fn only_voter_yields_to_its_learner_only_if_that_was_promoted_since() {
+    for is_promoted in [false, true] {
+        let mut cluster = Cluster::new(1, &ServerConfig::default());
+        cluster.leader();
+        let peer_urls = vec!["http://m1:2380".to_owned()];
+        let first = cluster.handle(0);
+        let change = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
+        cluster.wait(first.change_members_for(None, change)).unwrap();
+        let second = cluster.join(0);
+        cluster.run_until(|it| it.handle(second).serves());
+        let copy = cluster.copy_disk(0);
+        if is_promoted {
+            let change = MembersChange::Promote(cluster.handle(second).membership().me.0);
+            cluster.wait(first.change_members_for(None, change)).unwrap();
+        }
+        put(&mut cluster, 0, 0..1);
+        cluster.pass_ms(4_500);
+        cluster.cut.insert(second);
+        cluster.put_back(0, copy);
+        cluster.run_until(|it| it.handle(0).serves());
+        cluster.cut.clear();
+        cluster.may_end = Some(0);
+        cluster.handle(0).peer_connected(cluster.handle(second).membership().me);
+        cluster.pass_ms(1_000);
+        assert_eq!(cluster.ended.is_some(), is_promoted);
+    }
+}
+
+#[test]
+fn snapshots_of_different_times_serve_the_newest_data_once_all_voters_run() {
+    let mut cluster = with_two_old_snapshots();
+    cluster.cut = [1].into();
+    connect(&cluster);
+    cluster.pass_ms(4_000);
+    assert!(cluster.handle(0).0.old_copy.is_without_vote());
+    assert_eq!(cluster.handle(2).status().leader, None);
+    cluster.crash(0);
+    cluster.cut.clear();
+    connect(&cluster);
+    cluster.run_until(|it| {
+        (0..3).map(|n| it.handle(n)).all(|it| it.serves() && !it.0.old_copy.is_old())
+    });
+    assert_eq!(revisions(&cluster), [6; 3]);
+    cluster.pass_ms(200);
+    assert!((0..3).all(|member| !reports_lost_entries(&cluster, member)));
+
+    cluster.crash_all();
+    cluster.cut = [1].into();
+    connect(&cluster);
+    cluster.run_until(|it| it.handle(0).serves());
+}
+
+#[test]
+fn late_member_ends_no_majority_and_keeps_its_own_writes() {
+    for restarts in [false, true] {
+        let mut cluster = with_two_old_snapshots();
+        cluster.cut = [2].into();
+        let leader = cluster.leader();
+        put(&mut cluster, leader, 10..11);
+        if restarts {
+            cluster.pass_ms(2_200);
+            cluster.crash_all();
+        }
+        cluster.cut.clear();
+        connect(&cluster);
+        cluster.pass_ms(3_000);
+        let leader = cluster.leader();
+        let late = cluster.handle(2);
+        let log_end = |cluster: &Cluster| cluster.members[2].raft.view(SYSTEM_GROUP).unwrap().last;
+        let before = log_end(&cluster);
+        put(&mut cluster, leader, 11..12);
+        assert_eq!((&revisions(&cluster)[..2], log_end(&cluster)), (&[4, 4][..], before));
+        assert!(!late.serves() && !reports_lost_entries(&cluster, 2));
+        let named = format!("Member {:x} has another log", late.membership().me.0);
+        for member in 0..3 {
+            assert!(finding(&cluster, member, "log-conflict").unwrap().starts_with(&named));
+        }
+    }
 }
 
 #[test]

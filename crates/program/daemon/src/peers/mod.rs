@@ -3,4 +3,5 @@
 //! [`sockets`] connects the transport, and [`peer_counts`] exports its counters.
 
 pub mod peer_counts;
+mod second_start;
 pub mod sockets;

@@ -106,7 +106,7 @@ impl PeerSockets {
     /// Starts the transport. `answers` replies to the requests of joined stores.
     ///
     /// # Errors
-    /// The address cannot be bound.
+    /// The address cannot be bound, or another process runs as this member.
     pub(crate) fn open(
         &self,
         config: &ServerConfig,
@@ -114,6 +114,7 @@ impl PeerSockets {
         store: Option<Arc<dyn StoreInbox>>,
         answers: Option<StoreAnswers>,
     ) -> anyhow::Result<()> {
+        super::second_start::watch(config, handle)?;
         let identity = handle.membership();
         let config = Config {
             me: identity.me,

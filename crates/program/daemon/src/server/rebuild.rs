@@ -2,7 +2,7 @@
 //! end of an old copy.
 //!
 //! The member stops, and re-executes its command line under the same process id. The new process
-//! finds the note of a damaged member or the evidence of an old copy, and requests a replacement.
+//! finds the note of a damaged member or of an old copy, and requests a replacement.
 
 use std::{
     env, fmt,
@@ -69,9 +69,12 @@ pub(super) fn leave_old_copy(
     if let Some(address) = &found.caller_address {
         PeerHints::open(Arc::new(RealVfs), &config.data_dir).add(address);
     }
+    if let Err(refusal) = replace::check_disk(&config.data_dir) {
+        return error.context(format!("this member can't be replaced: {refusal:#}"));
+    }
+    replace::note_end(config, member, &error);
     if !found.is_stored {
         // A new process might start as the member again, and end again at once.
-        replace::note_end(config, member, &error);
         return error;
     }
     tracing::error!(cause = found.cause, "stopping to have this member replaced");

@@ -43,4 +43,20 @@ pub enum Bug {
     MovedBasePatched,
     /// A batch counts as durable when the overlapping sync of a later one begins.
     DurableAtNextSync,
+    /// The start of a process that receives no message is stored as its member's. Ours.
+    UnreachedStartStored,
+    /// A member that serves with a majority gives up its vote on one peer's word. Ours.
+    OnePeerOutweighsMajority,
+    /// An old copy ends although nobody can replace it. Ours.
+    GivesWayAtOnce,
+    /// An old copy stays without a vote although all voters show their logs. Ours.
+    NeverReturns,
+    /// An old copy returns while a voter is absent.
+    ReturnsWithoutAllVoters,
+    /// An old copy that returns votes for any log that is as new as its own.
+    ReturnsWithoutFloors,
+    /// An old copy forgets at each start that it has written since it was put back. Ours.
+    EarlierStartsIgnored,
+    /// Two members do not compare what they know of a third. Ours.
+    ThirdMembersIgnored,
 }

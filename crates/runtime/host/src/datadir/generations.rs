@@ -18,8 +18,8 @@ const MAGIC: &[u8; 8] = b"QLIBGENS";
 /// Begins a file that also has a secret, and the MACs of the peers' generations.
 const MAGIC_WITH_MACS: &[u8; 8] = b"QMACGENS";
 const VERSION: u8 = 1;
-/// The number of its own starts that a directory remembers.
-const STARTS_KEPT: usize = 64;
+/// The number of starts that a directory remembers, of itself and of each peer.
+pub(crate) const STARTS_KEPT: usize = 64;
 /// The most bytes read from the file, which is more than all members' generations need.
 const GENERATIONS_READ_BYTES: usize = 1 << 20;
 
@@ -28,9 +28,10 @@ const GENERATIONS_READ_BYTES: usize = 1 << 20;
 pub(crate) struct Generation {
     /// Counts the starts, from 1.
     start: u64,
-    /// Drawn at that start.
+    /// The upper half is drawn at that start. The lower half is the mark of the logs as they were
+    /// then.
     nonce: u64,
-    /// Counts the intervals since then in which the log was written.
+    /// Counts the intervals since then in which the log was written, from its first new entry on.
     pub(crate) step: u64,
     /// Proves to the directory that it has been here; 0 if there is no proof. It is no part of
     /// the generation's encoding.
@@ -38,6 +39,17 @@ pub(crate) struct Generation {
 }
 
 impl Generation {
+    /// The nonce of a start that has drawn `random`, and has found logs with this mark.
+    pub(crate) fn nonce(random: u64, mark: u32) -> u64 {
+        random << u32::BITS | u64::from(mark)
+    }
+
+    /// The mark of the logs at the start.
+    #[expect(clippy::cast_possible_truncation, reason = "the lower half is meant")]
+    pub(crate) fn mark(self) -> u32 {
+        self.nonce as u32
+    }
+
     pub(crate) fn is_same_start(self, other: Self) -> bool {
         (self.start, self.nonce) == (other.start, other.nonce)
     }
@@ -85,8 +97,8 @@ pub(crate) type OwnerIds = [u64; 3];
 pub(crate) struct Generations {
     /// The last generation of each start, oldest first.
     pub(crate) own: Vec<Generation>,
-    /// The newest generation that each peer has shown.
-    pub(crate) peers: BTreeMap<NodeId, Generation>,
+    /// The same of each peer, as it has shown them last.
+    pub(crate) peers: BTreeMap<NodeId, Vec<Generation>>,
     /// The evidence that this directory is an old copy; empty if there is none.
     pub(crate) evidence: String,
     /// The key of the own generations' MACs, which never leaves the directory. Only a member whose
@@ -126,14 +138,13 @@ impl Generations {
         let has_macs = content.starts_with(MAGIC_WITH_MACS);
         let secret = if has_macs { Some([take_u64(from)?, take_u64(from)?]) } else { None };
         let own = Generation::decode_list(from)?;
-        let peers = (0..take_u64(from)?)
-            .map(|_| {
-                let peer = NodeId(take_u64(from)?);
-                let generation = Generation::decode(from)?;
-                let mac = if has_macs { take_u64(from)? } else { 0 };
-                Some((peer, Generation { mac, ..generation }))
-            })
-            .collect::<Option<_>>()?;
+        let mut peers = BTreeMap::<NodeId, Vec<Generation>>::new();
+        for _ in 0..take_u64(from)? {
+            let peer = NodeId(take_u64(from)?);
+            let generation = Generation::decode(from)?;
+            let mac = if has_macs { take_u64(from)? } else { 0 };
+            peers.entry(peer).or_default().push(Generation { mac, ..generation });
+        }
         let is_whole = take_u64(from)? == from.len() as u64;
         let evidence = str::from_utf8(from).ok()?.to_owned();
         is_whole.then_some((ids, Self { own, peers, evidence, secret }))
@@ -153,8 +164,10 @@ impl Generations {
             bytes.put_u64_le(number);
         }
         Generation::encode_list(&self.own, &mut bytes);
-        bytes.put_u64_le(self.peers.len() as u64);
-        for (node, generation) in &self.peers {
+        let of_peers =
+            self.peers.iter().flat_map(|(node, all)| all.iter().map(move |it| (node, it)));
+        bytes.put_u64_le(of_peers.clone().count() as u64);
+        for (node, generation) in of_peers {
             bytes.put_u64_le(node.0);
             generation.encode(&mut bytes);
             if self.secret.is_some() {
@@ -178,6 +191,19 @@ impl Generations {
         let mut bytes = Vec::new();
         generation.encode(&mut bytes);
         Some(SipHasher24::new_with_keys(low, high).hash(&bytes))
+    }
+
+    /// Counts `adopted` as reached, and goes on in a start whose number is above theirs.
+    pub(crate) fn adopt(&mut self, adopted: &[Generation]) {
+        let nonce = self.current().nonce.wrapping_add(1 << u32::BITS);
+        for later in adopted {
+            if !later.is_within(&self.own) {
+                self.own.retain(|it| !it.is_same_start(*later));
+                self.own.push(Generation { mac: 0, ..*later });
+            }
+        }
+        self.own.sort_by_key(|it| it.start);
+        self.begin(nonce);
     }
 
     /// Counts a start.
@@ -220,6 +246,24 @@ mod tests {
         assert!(known.is_within(&directory.own));
     }
 
+    /// Release 0.6.0 keeps the last generation of each peer.
+    #[test]
+    fn starts_of_a_peer_are_stored_oldest_first() {
+        let vfs = quorate_vfs::MemoryVfs::new();
+        let dir = Path::new("data");
+        let numbers = [7_u64, 8, 9, 0, 2, 3, 1, 5, 0, 3, 2, 6, 0, 0].map(u64::to_le_bytes);
+        let mut bytes = [&b"QLIBGENS\x01"[..], &numbers.concat()].concat();
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        let mut peer = Generations::default();
+        peer.begin(5);
+        peer.begin(6);
+        let content = Generations { peers: [(NodeId(3), peer.own)].into(), ..Default::default() };
+        vfs.create_dir_all(dir).unwrap();
+        content.write(&vfs, dir, [7, 8, 9]).unwrap();
+        assert_eq!(read_at_most(&vfs, &dir.join(FILE), 999).unwrap(), bytes);
+        assert_eq!(Generations::read(&vfs, dir, [7, 8, 9]).unwrap(), content);
+    }
+
     #[test]
     fn file_with_a_secret_has_its_documented_layout() {
         let vfs = quorate_vfs::MemoryVfs::new();
@@ -229,7 +273,7 @@ mod tests {
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         let mut content = Generations { secret: Some([3, 4]), ..Generations::default() };
         content.begin(5);
-        content.peers.insert(NodeId(2), Generation { mac: 6, ..content.current() });
+        content.peers.insert(NodeId(2), vec![Generation { mac: 6, ..content.current() }]);
         vfs.create_dir_all(dir).unwrap();
         content.write(&vfs, dir, [7, 8, 9]).unwrap();
         assert_eq!(read_at_most(&vfs, &dir.join(FILE), 999).unwrap(), bytes);
@@ -248,7 +292,7 @@ mod tests {
         released.extend(crc32c::crc32c(&released).to_le_bytes());
         let mut content = Generations { evidence: "no".into(), ..Generations::default() };
         content.begin(5);
-        content.peers.insert(NodeId(2), content.current());
+        content.peers.insert(NodeId(2), content.own.clone());
         vfs.create_dir_all(dir).unwrap();
         content.write(&vfs, dir, [7, 8, 9]).unwrap();
         assert_eq!(read_at_most(&vfs, &dir.join(FILE), 999).unwrap(), released);

@@ -43,6 +43,6 @@ pub use self::{
 };
 pub(crate) use self::{
     directory::{DataDir, PriorUse},
-    generations::{Generation, Generations, OwnerIds},
+    generations::{Generation, Generations, OwnerIds, STARTS_KEPT},
     state::{open_bare_state, open_first_bare_state, open_redb, open_state, open_state_of},
 };

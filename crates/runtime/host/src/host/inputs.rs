@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate_node::{Apply, GroupConfig, MembershipChange, NodeEvent, PeerMessage, RoleChange};
 use quorate_raft::{EntryId, GroupId, Index, NodeId, SnapshotMeta};
 
-use super::{Inspection, Replica};
+use super::{Floors, Inspection, Replica, Statement};
 use crate::{
     log::{CompletedJob, EndedSync},
     requests::Waiter,
@@ -48,6 +48,10 @@ pub(crate) enum RaftInput {
     LogSynced(Box<EndedSync>),
     /// The group's state machine has installed the snapshot.
     Installed(GroupId),
+    /// Adds the logs' summaries to this statement for a peer, or else shows them to the guard.
+    ShowLogs(Option<Box<(NodeId, Statement)>>),
+    /// The bounds on what this process, an old copy, has forgotten.
+    Floors(Floors),
     /// Writes the flight recordings to files.
     KeepRecording,
     /// A request for a group's flight recording.

@@ -3,8 +3,8 @@
 //! A [`Host`] holds what all groups have in common: disk, clock, transport and the Raft loop's
 //! queue. A [`Replica`] holds one group's part. Their methods put `inputs` into the loops' queues
 //! and read the `status` that the loops publish; the loops themselves are in `raft`, `log` and
-//! `apply`. `peers` has the methods that the transport calls, and `old_copy` ends a member that
-//! runs on an old copy of its directory.
+//! `apply`. `peers` has the methods that the transport calls, and `old_copy` takes the vote
+//! from a member that runs on an old copy of its directory.
 
 mod config;
 mod inputs;
@@ -44,7 +44,7 @@ pub use self::{
 };
 pub(crate) use self::{
     inputs::{ApplyInput, NewGroup, RaftInput},
-    old_copy::GuardState,
+    old_copy::{Floors, GuardState, LogSummary, Logs, Statement},
     registry::Replicas,
     waker::InlineDriver,
 };

@@ -1,9 +1,9 @@
 //! Members that came back without entries that they had acknowledged.
 //!
-//! An older copy of the data directory was restored, or a disk lost synced data. The member ends as
-//! an [old copy](crate::OldCopy), or receives the entries again if it does not believe the leader.
-//! Entries whose quorum depended on it may be gone, so the loss is reported for as long as this
-//! process runs.
+//! An older copy of the data directory was restored, or a disk lost synced data. The member counts
+//! as an [old copy](crate::OldCopy), or receives the entries again if it does not believe the
+//! leader. Entries whose quorum depended on it may be gone, so the loss is reported for as long as
+//! this process runs.
 
 use std::collections::BTreeMap;
 

@@ -45,6 +45,7 @@ mod hung_disk;
 mod inspect;
 mod log_outcomes;
 mod notices;
+mod old_copy;
 mod pause;
 mod screening;
 mod shutdown;
@@ -67,7 +68,7 @@ use crate::{
     bugs::Bug,
     datadir::{SYSTEM_GROUP, flight_files::Reason},
     env::{Observed, nanoseconds},
-    host::{ApplyInput, Host, RaftInput, Replica},
+    host::{ApplyInput, Floors, Host, OldCopyGuard, RaftInput, Replica},
     log::{HostLog, LogWriter},
     oneshot::WakeBatch,
     requests::Waiter,
@@ -100,6 +101,10 @@ pub struct RaftLoop {
     inspections: Inspections,
     erasures: Erasures,
     notices: Notices,
+    /// What this process may have promised and forgotten; empty unless it is an old copy.
+    floors: Floors,
+    /// This process is an old copy that knows no floors yet, so it takes no peer's message.
+    is_frozen: bool,
     /// The group and the receiver of each message that could not be sent. The next round reports
     /// them to the node, so that a leader stops sending entries to an unreachable peer.
     unsent: BTreeSet<(GroupId, NodeId)>,
@@ -160,7 +165,7 @@ impl RaftLoop {
     ) -> Self {
         let log = LogWriter::new(log, host.makes(Bug::RaftReadsLog));
         let active = ActiveGroups::new(replicas.values(), &node);
-        Self {
+        let this = Self {
             host,
             node,
             log,
@@ -175,6 +180,8 @@ impl RaftLoop {
             inspections: Inspections::default(),
             erasures: Erasures::default(),
             notices: Notices::default(),
+            floors: Floors::new(),
+            is_frozen: false,
             unsent: BTreeSet::new(),
             changes: BTreeMap::new(),
             changes_begun: 0,
@@ -190,7 +197,9 @@ impl RaftLoop {
             echoes: None,
             driver_applies: None,
             call_sync_thread: None,
-        }
+        };
+        OldCopyGuard::of(&this.host).note_first_logs(&this.logs());
+        this
     }
 
     /// A view of the core of `group`.
@@ -383,8 +392,12 @@ impl RaftLoop {
 
     fn handle_input(&mut self, now: Mono, input: RaftInput) -> anyhow::Result<()> {
         match input {
+            RaftInput::Event(NodeEvent::Peer { .. }) if self.is_frozen => {}
             RaftInput::Event(NodeEvent::Peer { from, message }) if self.host.screen().is_some() => {
                 self.take_screened(now, from, message);
+            }
+            RaftInput::Event(NodeEvent::Peer { from, message }) if !self.floors.is_empty() => {
+                self.take_above_floor(now, from, message);
             }
             RaftInput::Event(NodeEvent::SnapshotReceived { group, from, term, snapshot }) => {
                 let received = snapshot.clone();
@@ -433,6 +446,8 @@ impl RaftLoop {
             RaftInput::Recording(group, waiter) => {
                 waiter.give(Ok(self.node.recording(group)), &mut WakeBatch::default());
             }
+            RaftInput::ShowLogs(answer) => self.show_logs(answer),
+            RaftInput::Floors(floors) => (self.floors, self.is_frozen) = (floors, false),
             RaftInput::KeepRecording => self.keep_asked_recordings(),
             RaftInput::Stop => self.begin_to_stop(now),
         }

@@ -116,6 +116,8 @@ impl RaftLoop {
                 | RaftInput::LogSynced(_)
                 | RaftInput::Installed(_)
                 | RaftInput::Retired(..)
+                | RaftInput::ShowLogs(_)
+                | RaftInput::Floors(_)
                 | RaftInput::KeepRecording
                 | RaftInput::Failed(_)
                 | RaftInput::Stop => {}

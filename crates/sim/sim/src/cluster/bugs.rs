@@ -101,6 +101,10 @@ pub(super) fn illnesses(mutant: u16) -> Option<&'static [Illness]> {
         321 => Some(&[Illness::CopyOfOtherMembers, Illness::CopyBeforeVote, Illness::OldCopy]),
         322 => Some(&[Illness::BadBlocks]),
         ONLY_PONGS_COUNT => Some(&[Illness::ThinLink]),
+        324 => Some(&[Illness::StartedCopies]),
+        325 => Some(&[Illness::LateMember]),
+        326 | 327 | 329 => Some(&[Illness::Snapshots]),
+        328 => Some(&[Illness::CopyBeforeVote]),
         _ => None,
     }
 }
@@ -182,6 +186,12 @@ const BUGS: &[(u16, Bug)] = &[
     (320, Bug::OneDiskStopsAll),
     (321, Bug::GenerationsIgnored),
     (322, Bug::StateDamageEnds),
+    (324, Bug::Host(HostBug::UnreachedStartStored)),
+    (325, Bug::Host(HostBug::OnePeerOutweighsMajority)),
+    (326, Bug::Host(HostBug::GivesWayAtOnce)),
+    (327, Bug::Host(HostBug::NeverReturns)),
+    (328, Bug::Host(HostBug::ReturnsWithoutAllVoters)),
+    (329, Bug::Host(HostBug::ReturnsWithoutFloors)),
     (OF_OVERLAPS, Bug::Host(HostBug::DurableAtNextSync)),
 ];
 

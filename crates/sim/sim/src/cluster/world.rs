@@ -502,6 +502,7 @@ impl World {
             if !self.would_dial(from, to) {
                 continue;
             }
+            self.check_vote(from, to, &message)?;
             if matches!(message, PeerMessage::SnapshotAck { progress: SnapshotProgress::Done, .. })
             {
                 self.counts.installs += 1;

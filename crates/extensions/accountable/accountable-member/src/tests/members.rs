@@ -113,7 +113,7 @@ fn member_stops_only_on_the_word_of_a_majority() {
 }
 
 #[test]
-fn old_copy_ends_on_the_proof_of_one_peer() {
+fn old_copy_loses_its_vote_on_the_proof_of_one_peer() {
     let (mut cluster, leader) = accountable(3);
     let follower = (leader + 1) % 3;
     cluster.propose(leader, &put("k", 1)).unwrap();
@@ -124,10 +124,24 @@ fn old_copy_ends_on_the_proof_of_one_peer() {
     cluster.cut.insert(leader);
     cluster.crash((leader + 2) % 3);
     cluster.put_back(follower, copy);
+    let guard = quorate_host::OldCopyGuard::of(cluster.handle(follower).host());
+    cluster.run_until(|_| guard.is_without_vote());
+    cluster.cut.clear();
     cluster.may_end = Some(follower);
     cluster.run_until(|cluster| cluster.ended.is_some());
     let error = cluster.ended.unwrap().to_string();
     assert!(error.contains("has seen it in a later state"), "{error}");
+}
+
+#[test]
+fn old_copy_does_not_return_on_the_logs_that_its_peers_claim() {
+    let (mut cluster, leader) = accountable(2);
+    let copy = cluster.copy_disk(1 - leader);
+    cluster.propose(leader, &put("k", 1)).unwrap();
+    cluster.pass_ms(4_700);
+    cluster.put_back(1 - leader, copy);
+    cluster.pass_ms(3_000);
+    assert!(quorate_host::OldCopyGuard::of(cluster.handle(1 - leader).host()).is_without_vote());
 }
 
 #[test]

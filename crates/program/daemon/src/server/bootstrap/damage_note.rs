@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! <member, hexadecimal>
-//! kind corrupt | kind unreadable <path>
+//! kind corrupt | kind unreadable <path> | kind old copy
 //! <the error's text, which is only shown>
 //! ```
 
 use std::{io, path::Path};
 
-use quorate_host::Damage;
+use quorate_host::{Damage, OldCopy};
 use quorate_raft::NodeId;
 use quorate_vfs::{Open, Vfs, read_at_most, write_durably};
 
@@ -16,12 +16,15 @@ const FILE: &str = "damaged";
 /// A longer note loses the end of its text.
 const READ_BYTES: usize = 64 << 10;
 const CORRUPT: &str = "kind corrupt";
+const OLD_COPY: &str = "kind old copy";
 const UNREADABLE: &str = "kind unreadable ";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DamageNote {
     pub(super) member: NodeId,
     pub(super) damage: Damage,
+    /// The files are whole, and only outdated.
+    pub(super) is_old_copy: bool,
     pub(super) text: String,
 }
 
@@ -29,7 +32,7 @@ impl DamageNote {
     pub(super) fn new(member: NodeId, error: &anyhow::Error) -> Self {
         // An ordered rebuild names no file, and does not pass by itself either.
         let damage = Damage::of(error).unwrap_or(Damage::Corrupt);
-        Self { member, damage, text: format!("{error:#}") }
+        Self { member, damage, is_old_copy: error.is::<OldCopy>(), text: format!("{error:#}") }
     }
 
     /// `None` if there is no note, or it is not understood.
@@ -41,17 +44,18 @@ impl DamageNote {
         let (kind, text) = rest.split_once('\n')?;
         let (damage, text) = match kind.strip_prefix(UNREADABLE) {
             Some(path) => (Damage::Unreadable(path.into()), text),
-            None if kind == CORRUPT => (Damage::Corrupt, text),
+            None if kind == CORRUPT || kind == OLD_COPY => (Damage::Corrupt, text),
             // Releases up to 0.2.0 wrote no kind.
             None => (Damage::Corrupt, rest),
         };
-        Some(Self { member, damage, text: text.trim().to_owned() })
+        Some(Self { member, damage, is_old_copy: kind == OLD_COPY, text: text.trim().to_owned() })
     }
 
     /// Stores the note durably. The next start may not read the damaged bytes, and the others may
     /// already have replaced the member if this process dies.
     pub(super) fn write(&self, vfs: &dyn Vfs, data_dir: &Path) {
         let kind = match &self.damage {
+            Damage::Corrupt if self.is_old_copy => OLD_COPY.to_owned(),
             Damage::Corrupt => CORRUPT.to_owned(),
             Damage::Unreadable(path) => format!("{UNREADABLE}{}", path.display()),
         };

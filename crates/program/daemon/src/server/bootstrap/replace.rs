@@ -83,6 +83,10 @@ pub(crate) fn resume_replacement(
     if error.is::<Interrupted>() {
         return Err(Interrupted);
     }
+    if note.is_old_copy {
+        tracing::warn!(error = format!("{error:#}"), "this old copy is not replaced now");
+        return Ok(None);
+    }
     tracing::warn!(error = format!("{error:#}"), "continuing although a file was found damaged");
     Ok(Some(note.text))
 }

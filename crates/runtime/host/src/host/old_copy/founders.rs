@@ -78,6 +78,7 @@ impl Host {
 
     /// Follows the Raft loop's writes to the log.
     pub(crate) fn note_log_writes(&self, writes: &[NodeIo]) {
+        self.old_copy.note_appends(writes);
         let founders = &self.old_copy.founders;
         if founders.is_complete.load(Relaxed) || founders.read.get().is_none() {
             return;

@@ -15,7 +15,7 @@ const HELD_MESSAGE_BYTES: u64 = 256;
 /// Decides whose messages reach the groups.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
-    /// This is an old copy: no group gets another message.
+    /// This is an old copy: no group gets a message.
     pub(super) is_shut: bool,
     /// The peers that may know an earlier run, and have not confirmed this start.
     pub(super) awaited: BTreeMap<NodeId, Held>,
@@ -23,6 +23,8 @@ pub(super) struct Gate {
     pub(super) foreign: BTreeMap<NodeId, NodeId>,
     /// The peers that call this an old copy without a proof. Either they lie, or they are right.
     pub(super) accusers: BTreeSet<NodeId>,
+    /// The peers whose last statement has shown another history.
+    pub(super) apart: BTreeSet<NodeId>,
 }
 
 impl Gate {
@@ -32,6 +34,23 @@ impl Gate {
             || !self.awaited.is_empty()
             || !self.foreign.is_empty()
             || !self.accusers.is_empty()
+            || !self.apart.is_empty()
+    }
+
+    /// Whether the messages of `peer` are dropped.
+    pub(super) fn ignores(&self, peer: NodeId) -> bool {
+        self.is_shut
+            || self.foreign.contains_key(&peer)
+            || self.accusers.contains(&peer)
+            || self.apart.contains(&peer)
+    }
+
+    /// Forgets all members but `peers`.
+    pub(super) fn retain(&mut self, peers: &BTreeSet<NodeId>) {
+        self.awaited.retain(|peer, _| peers.contains(peer));
+        self.foreign.retain(|peer, _| peers.contains(peer));
+        self.accusers.retain(|peer| peers.contains(peer));
+        self.apart.retain(|peer| peers.contains(peer));
     }
 }
 

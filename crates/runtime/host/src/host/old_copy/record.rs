@@ -7,16 +7,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::{Mono, NodeId};
 
-use super::statement::Statement;
-use crate::datadir::{Generation, Generations};
+use super::{
+    history,
+    statement::{Standing, Statement},
+};
+use crate::datadir::{Generation, Generations, STARTS_KEPT};
+
+type Starts = BTreeMap<NodeId, Vec<Generation>>;
 
 /// What this member knows of its own and its peers' generations.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     /// What statements show. The peers' generations may be newer than in the file.
     pub(super) shown: Generations,
-    /// The random number of this start, until a write has counted it.
+    /// The mark of the logs at this start.
+    pub(super) first_mark: u32,
+    /// The nonce of this start, until a write has counted it.
     pub(super) uncounted_start: Option<u64>,
+    /// The number of this process; 0 if the guard is off.
+    pub(super) run: u64,
+    /// The number of each peer's process.
+    pub(super) runs: BTreeMap<NodeId, u64>,
+    /// The later generations that count as reached, until a write has listed them.
+    adopted: Vec<Generation>,
+    /// The evidence has changed since the last write began.
+    pub(super) has_new_evidence: bool,
     /// The next write counts a step.
     pub(super) is_step_due: bool,
     /// The file lacks peers' generations that are shown.
@@ -24,7 +39,7 @@ pub(super) struct Record {
     /// The time of the last periodic write.
     pub(super) stepped_at: Mono,
     /// The peers' new starts, which are confirmed after the next write.
-    new_starts: BTreeMap<NodeId, Generation>,
+    new_starts: Starts,
     /// The peers whose last start was on an old copy.
     pub(super) old_peers: BTreeSet<NodeId>,
 }
@@ -33,44 +48,102 @@ pub(super) struct Record {
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) content: Generations,
-    new_starts: BTreeMap<NodeId, Generation>,
+    new_starts: Starts,
 }
 
 impl Record {
-    pub(super) fn statement(&self, to: NodeId, wants_reply: bool) -> Statement {
-        let known = self.shown.peers.get(&to).copied();
+    /// A statement that also shows the starts of `voters`.
+    pub(super) fn statement(&self, to: NodeId, voters: &BTreeSet<NodeId>) -> Statement {
+        let of = |member: &NodeId| Some((*member, self.shown.peers.get(member)?.clone()));
+        let known = of(&to).map_or_default(|(_, starts)| starts);
+        let others = voters.iter().filter(|voter| **voter != to).filter_map(of).collect();
         let mut starts = self.shown.own.clone();
         if let Some(newest) = starts.last_mut() {
             newest.mac = self.shown.mac(*newest).unwrap_or_default();
         }
-        Statement { wants_reply, starts, known, founders: Vec::new() }
+        let heard = self.runs.get(&to).copied().unwrap_or_default();
+        let standing = Some(Standing { run: self.run, heard, others, ..Standing::default() });
+        Statement { wants_reply: false, starts, known, founders: Vec::new(), standing }
     }
 
-    /// Notes a peer's starts, and returns whether the newest has to be written. Starts that lack
-    /// the known generation are those of a late statement or of an old copy, and are not noted.
-    pub(super) fn note_starts(&mut self, peer: NodeId, starts: &[Generation]) -> bool {
-        let Some(&newest) = starts.last() else { return false };
-        let is_waiting = self.new_starts.contains_key(&peer);
-        let noted = if is_waiting { &mut self.new_starts } else { &mut self.shown.peers };
-        match noted.get_mut(&peer) {
-            Some(known) if known.is_same_start(newest) => {
-                self.has_unwritten |= newest.step > known.step;
-                if newest.step >= known.step {
-                    *known = newest;
-                }
-                self.old_peers.remove(&peer);
-                false
-            }
-            Some(known) if !known.is_within(starts) => {
-                self.old_peers.insert(peer);
-                false
-            }
-            Some(_) | None => {
-                self.new_starts.insert(peer, newest);
-                self.old_peers.remove(&peer);
-                true
+    /// Whether this directory has been at `generation`, or counts it as reached.
+    pub(super) fn has_reached(&self, generation: Generation) -> bool {
+        let covers = |it: &Generation| it.is_same_start(generation) && it.step >= generation.step;
+        generation.is_within(&self.shown.own) || self.adopted.iter().any(covers)
+    }
+
+    pub(super) fn adopt(&mut self, later: Generation) {
+        if !self.has_reached(later) {
+            self.adopted.push(later);
+        }
+    }
+
+    /// The mark of the logs when this directory left the history that has the `known` starts. If
+    /// the two lists have no start in common, it is the oldest mark.
+    pub(super) fn mark_after(&self, known: &[Generation]) -> u32 {
+        let common = history::common(&self.shown.own, known).unwrap_or_default();
+        self.shown.own.get(common).map_or(self.first_mark, |it| it.mark())
+    }
+
+    /// Whether `peer`, which shows these `starts`, runs on an old copy.
+    pub(super) fn accuses(&self, peer: NodeId, starts: &[Generation]) -> bool {
+        let known = self.new_starts.get(&peer).or_else(|| self.shown.peers.get(&peer));
+        // A late statement shows an earlier step of the same start.
+        known.is_some_and(|known| history::lacks(starts, known) && !is_same_start(known, starts))
+    }
+
+    /// Whether this member and one that knows `others` have met a voter in different histories.
+    pub(super) fn is_apart_from(&self, others: &Starts) -> bool {
+        others.iter().any(|(voter, theirs)| {
+            self.shown.peers.get(voter).is_some_and(|own| history::are_apart(own, theirs))
+        })
+    }
+
+    /// Takes over what a member of the same history knows of voters that this one has missed. A
+    /// start without entries is left to its own statement, which awaits the write.
+    pub(super) fn learn(&mut self, others: &Starts) {
+        for (voter, own) in &mut self.shown.peers {
+            let is_newer = |theirs: &&Vec<Generation>| {
+                history::lacks(own, theirs)
+                    && !history::lacks(theirs, own)
+                    && theirs.len() <= STARTS_KEPT
+                    && theirs.last().is_some_and(|it| it.step > 0)
+            };
+            if let Some(theirs) = others.get(voter).filter(is_newer) {
+                own.clone_from(theirs);
+                self.has_unwritten = true;
             }
         }
+    }
+
+    /// Forgets the starts of a peer whose history has ended without a trace in this directory.
+    pub(super) fn forget(&mut self, peer: NodeId) {
+        self.new_starts.remove(&peer);
+        self.has_unwritten |= self.shown.peers.remove(&peer).is_some();
+    }
+
+    pub(super) fn set_evidence(&mut self, evidence: String) {
+        self.shown.evidence = evidence;
+        self.has_new_evidence = true;
+    }
+
+    /// Notes the starts of a peer that this member does not [accuse](Self::accuses). Returns
+    /// whether they must be written at once: for a new start, or its first entries.
+    pub(super) fn note_starts(&mut self, peer: NodeId, starts: &[Generation]) -> bool {
+        let starts = starts.get(starts.len().saturating_sub(STARTS_KEPT)..).unwrap_or_default();
+        let Some(newest) = starts.last() else { return false };
+        let is_waiting = self.new_starts.contains_key(&peer);
+        let noted = if is_waiting { &mut self.new_starts } else { &mut self.shown.peers };
+        let Some(known) = noted.get_mut(&peer).filter(|known| is_same_start(known, starts)) else {
+            self.new_starts.insert(peer, starts.to_vec());
+            return true;
+        };
+        let step = known.last().map_or(0, |it| it.step);
+        if newest.step >= step && *known != starts {
+            starts.clone_into(known);
+            self.has_unwritten = true;
+        }
+        step == 0 && newest.step > 0
     }
 
     /// The file's next content.
@@ -83,8 +156,12 @@ impl Record {
         } else if let Some(current) = content.own.last_mut() {
             current.step += u64::from(steps);
         }
-        content.peers.extend(&self.new_starts);
+        if !self.adopted.is_empty() {
+            content.adopt(&self.adopted);
+        }
+        content.peers.extend(self.new_starts.clone());
         self.has_unwritten = false;
+        self.has_new_evidence = false;
         Draft { content, new_starts: self.new_starts.clone() }
     }
 
@@ -95,15 +172,22 @@ impl Record {
         if is_written {
             self.shown.own = content.own;
             self.uncounted_start = None;
+            self.adopted.retain(|it| !it.is_within(&self.shown.own));
         } else {
             self.has_unwritten = true;
             self.is_step_due |= content.own != self.shown.own;
         }
-        let is_in_draft = |peer: &NodeId, start: &mut Generation| {
-            new_starts.get(peer).is_some_and(|it| it.is_same_start(*start))
+        let is_in_draft = |peer: &NodeId, starts: &mut Vec<Generation>| {
+            new_starts.get(peer).is_some_and(|it| is_same_start(it, starts))
         };
-        let confirmed: BTreeMap<_, _> = self.new_starts.extract_if(.., is_in_draft).collect();
-        self.shown.peers.extend(&confirmed);
-        confirmed.into_keys().collect()
+        let confirmed: Starts = self.new_starts.extract_if(.., is_in_draft).collect();
+        let peers = confirmed.keys().copied().collect();
+        self.shown.peers.extend(confirmed);
+        peers
     }
+}
+
+/// Whether two lists end in the same start.
+fn is_same_start(one: &[Generation], other: &[Generation]) -> bool {
+    one.last().zip(other.last()).is_some_and(|(one, other)| one.is_same_start(*other))
 }

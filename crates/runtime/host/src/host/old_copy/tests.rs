@@ -1,6 +1,8 @@
 //! One guard, whose peer the test plays.
 
+mod disputes;
 mod founders;
+mod verdict;
 
 use std::time::Duration;
 
@@ -8,7 +10,10 @@ use quorate_node::{DirectoryId, PeerInfo};
 use quorate_raft::{Message, Term};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use super::*;
+use super::{
+    statement::{Evidence, Stance, Standing},
+    *,
+};
 use crate::{
     SYSTEM_GROUP,
     datadir::Generation,
@@ -83,9 +88,31 @@ impl Guarded {
         self.process.host.admits(TWO, PeerInfo { directory: DirectoryId(9), command_version });
     }
 
+    /// Hears a statement of a release that shows no standing.
     fn hear(&self, starts: Vec<Generation>, known: Option<Generation>) {
-        let statement = Statement { wants_reply: true, starts, known, founders: Vec::new() };
+        let known = known.into_iter().collect();
+        let statement =
+            Statement { wants_reply: true, starts, known, founders: Vec::new(), standing: None };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
+    }
+
+    /// The starts of this directory, if they have drawn these numbers and found the present logs.
+    fn own_starts(&self, numbers: &[u64]) -> Vec<Generation> {
+        let mark = self.guard.state().record.lock().first_mark;
+        starts(&numbers.iter().map(|it| Generation::nonce(*it, mark)).collect::<Vec<_>>())
+    }
+
+    /// The standing of a process of the peer that gets this one's messages.
+    fn standing(&self) -> Standing {
+        Standing { run: 77, heard: self.guard.run(), ..Standing::default() }
+    }
+
+    fn hear_process(&self, starts: Vec<Generation>, known: &[Generation], standing: Standing) {
+        let known = known.to_vec();
+        let standing = Some(standing);
+        let statement = Statement { wants_reply: false, starts, known, founders: vec![], standing };
+        assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
+        self.run_jobs();
     }
 
     /// Takes the statements that were sent.
@@ -113,11 +140,22 @@ impl Guarded {
     }
 
     fn write_log(&self) {
+        self.guard.state().has_appended.store(true, Relaxed);
         self.guard.state().log_was_synced.store(true, Relaxed);
     }
 
     fn run_jobs(&self) {
         self.process.env.jobs.begin();
+    }
+
+    /// Lets the member decide, for as long as it waits for peers that show no logs.
+    fn end_in_time(&mut self) -> Option<OldCopy> {
+        self.tick_after(Duration::from_secs(5));
+        self.end().or_else(|| {
+            self.tick_after(Duration::ZERO);
+            self.run_jobs();
+            self.end()
+        })
     }
 
     fn end(&mut self) -> Option<OldCopy> {
@@ -134,15 +172,20 @@ fn old_copy_takes_no_message_and_remembers_the_evidence() {
     let mut old = Guarded::start(&copy, 3);
     assert!(!old.passes_message());
     old.hear(starts(&[7]), Some(later));
+    assert!(old.end().is_none());
     old.hear(starts(&[7]), Some(old.shown()));
     assert!(!old.passes_message());
     old.run_jobs();
-    let error = old.end().unwrap();
+    assert!(old.end().is_none());
+    let error = old.end_in_time().unwrap();
     assert!(error.is_stored && error.cause.contains("member two has seen it"), "{error}");
     assert_eq!(*old.delivered.lock(), 0);
     drop(old);
-    let refusal = Guarded::off(&copy).guard.open(settings()).unwrap_err();
-    assert_eq!(refusal.downcast::<OldCopy>().unwrap().cause, error.cause);
+    let mut again = Guarded::start(&copy, 4);
+    again.hear_process(starts(&[7]), &[again.shown()], again.standing());
+    assert!(!again.passes_message() && again.end_in_time().is_none());
+    let why = again.guard.why_without_vote().unwrap();
+    assert!(why.starts_with(&error.cause) && why.contains("Its log ends at"), "{why}");
 }
 
 #[test]
@@ -159,8 +202,9 @@ fn distrusting_old_copy_ends_for_a_generation_with_its_mac() {
             let directory = old.process.host.peer_info().directory;
             old.guard.take_evidence("three", &Evidence { directory, known }.encode(), "");
         }
+        assert!(old.end().is_none());
         old.run_jobs();
-        assert!(old.end().unwrap().is_stored);
+        assert!(old.end_in_time().unwrap().is_stored);
     }
 }
 
@@ -198,7 +242,7 @@ fn peer_step_is_stored_with_its_own_mac() {
     drop(one);
     let one = Guarded::distrusting(&vfs, 2);
     one.guard.send_statement(TWO, false);
-    assert_eq!(one.said().pop().unwrap().known.map(|it| (it.step, it.mac)), Some((2, 6)));
+    assert_eq!(one.said().pop().unwrap().known.pop().map(|it| (it.step, it.mac)), Some((2, 6)));
 }
 
 #[test]
@@ -241,7 +285,7 @@ fn peer_without_a_guard_holds_nothing_up() {
     assert!(off.passes_message() && off.end().is_none());
     drop(off);
     let one = Guarded::start(&vfs, 3);
-    one.hear(answer.starts, answer.known);
+    one.hear(answer.starts, answer.known.last().copied());
     assert!(one.passes_message());
 }
 
@@ -249,7 +293,7 @@ fn peer_without_a_guard_holds_nothing_up() {
 fn peer_start_is_confirmed_once_it_is_durable() {
     let vfs = MemoryVfs::new();
     let one = Guarded::start(&vfs, 1);
-    let known = |one: &Guarded| one.said().pop().unwrap().known;
+    let known = |one: &Guarded| one.said().pop().unwrap().known.pop();
     one.hear(starts(&[7, 8]), None);
     assert_eq!(known(&one), None);
     one.run_jobs();
@@ -294,12 +338,12 @@ fn full_disk_ends_no_member_and_accuses_none() {
     one.hear(starts(&[7]), Some(first));
     one.run_jobs();
     let said = one.said().pop().unwrap();
-    assert_eq!((said.starts, said.known), (vec![first], starts(&[7]).pop()));
+    assert_eq!((said.starts, said.known), (vec![first], starts(&[7])));
     assert!(one.passes_message() && one.end().is_none());
     vfs.set_faults(Faults::default());
     one.tick_after(STEP);
     one.run_jobs();
-    assert_eq!(one.said().pop().unwrap().starts, starts(&[1, 2]));
+    assert_eq!(one.said().pop().unwrap().starts, one.own_starts(&[1, 2]));
 }
 
 #[test]
@@ -332,6 +376,9 @@ fn unknown_caller_is_believed_only_with_the_id_of_the_directory() {
     let later = Generation::decode(&mut &[9; 24][..]).unwrap();
     let take = |one: &mut Guarded, directory, known| {
         one.guard.take_evidence("three", &Evidence { directory, known }.encode(), "three:2380");
+        one.tick_after(Duration::from_secs(2));
+        assert!(one.end().is_none());
+        one.tick_after(Duration::ZERO);
         // The disk hangs, and a lone voter would go on serving.
         one.tick_after(Duration::from_secs(1));
         one.end()
@@ -350,7 +397,8 @@ fn damaged_file_is_refused_or_counts_as_none() {
     vfs.put("data/generation".as_ref(), b"rot");
     let strict = GuardSettings { bears_damage: false, ..settings() };
     assert!(Guarded::off(&vfs).guard.open(strict).unwrap_err().is::<DataDirError>());
-    assert_eq!(Some(Guarded::start(&vfs, 2).shown()), starts(&[2]).pop());
+    let one = Guarded::start(&vfs, 2);
+    assert_eq!(vec![one.shown()], one.own_starts(&[2]));
 }
 
 #[test]
@@ -368,7 +416,7 @@ fn peer_step_is_stored_without_a_write_of_the_own_log() {
     drop(one);
     let one = Guarded::start(&vfs, 2);
     one.guard.send_statement(TWO, false);
-    assert_eq!(one.said().pop().unwrap().known, peer.pop());
+    assert_eq!(one.said().pop().unwrap().known, peer);
 }
 
 #[test]
@@ -385,7 +433,7 @@ fn generations_belong_to_their_cluster_member_and_directory() {
 fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
     for writes_in_jobs in [true, false] {
         let vfs = MemoryVfs::new();
-        let mut one = Guarded::off(&vfs);
+        let one = Guarded::off(&vfs);
         one.guard.open(GuardSettings { writes_in_jobs, ..settings() }).unwrap();
         one.guard.count_start(1).unwrap();
         let calls = vfs.counts();
@@ -393,14 +441,16 @@ fn raft_loop_leaves_the_evidence_of_a_short_log_to_a_job_or_a_tick() {
         assert_eq!(vfs.counts(), calls);
         one.tick_after(Duration::ZERO);
         one.run_jobs();
-        assert!(one.end().unwrap().is_stored);
+        drop(one);
+        assert!(Guarded::start(&vfs, 2).guard.is_without_vote());
     }
 }
 
 #[test]
 fn statement_has_its_documented_bytes() {
     let founders = vec![(NodeId(3), DirectoryId(4))];
-    let statement = Statement { wants_reply: true, starts: Vec::new(), known: None, founders };
+    let statement =
+        Statement { wants_reply: true, starts: vec![], known: vec![], founders, standing: None };
     let bytes = [vec![32, 1], [0_u64, 0, 3, 4].map(u64::to_le_bytes).concat()].concat();
     let body = bytes.clone().into();
     assert_eq!(statement.encode(), PeerMessage::ServiceRequest { id: 0, body });

@@ -59,6 +59,9 @@ impl World {
             | Illness::SlowDisk
             | Illness::HungDisk
             | Illness::DamagedLog
+            | Illness::StartedCopies
+            | Illness::Snapshots
+            | Illness::LateMember
             | Illness::CrashLoop
             | Illness::ThinLink
             | Illness::OneWayLink => Ok(()),
@@ -81,6 +84,9 @@ impl World {
             Illness::OldCopy => self.put_back(member),
             Illness::CopyOfOtherMembers => self.put_back_first(member),
             Illness::CopyBeforeVote => self.put_back_after_vote(member)?,
+            Illness::StartedCopies => return self.start_copies(),
+            Illness::Snapshots => return self.restore_snapshots(),
+            Illness::LateMember => return self.start_late_member(),
             Illness::CrashLoop => Patient::CrashLoop { dies_at: 0 },
             Illness::ThinLink => self.thin_links(member),
             Illness::OneWayLink => Patient::OneWayLink { sends: rng.chance(500_000) },

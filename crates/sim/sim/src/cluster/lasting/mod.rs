@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `plan` | the illnesses of a seed |
 //! | `illnesses` | their onset, and their upkeep |
-//! | `damage`, `old_copies`, `thin_link` | the illnesses that take several steps |
+//! | `damage`, `old_copies`, `restores`, `thin_link` | the illnesses that take several steps |
 //! | `replacement` | a damaged member's request to be replaced |
 //! | `probes` | the clients that stay at one member, and the bound on their pauses |
 
@@ -23,12 +23,14 @@ mod old_copies;
 mod plan;
 mod probes;
 mod replacement;
+mod restores;
 #[cfg(test)]
 mod tests;
 mod thin_link;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_raft::{NodeId, Term};
 use quorate_vfs::MemoryVfs;
 
 pub(super) use self::plan::{Illness, RESERVE_BYTES};
@@ -72,6 +74,8 @@ pub(super) struct Lasting {
     /// The connections over thin links, by sender and receiver.
     connections: BTreeMap<(usize, usize), Connection>,
     replacements: Replacements,
+    /// The member that each one has voted for in each term.
+    votes: BTreeMap<(NodeId, Term), usize>,
     has_begun: bool,
     /// The number of illnesses of each kind, and of replacements.
     pub(super) tally: BTreeMap<&'static str, u64>,
@@ -89,6 +93,7 @@ impl Lasting {
             copies: BTreeMap::new(),
             connections: BTreeMap::new(),
             replacements: Replacements::default(),
+            votes: BTreeMap::new(),
             has_begun: false,
             tally: BTreeMap::new(),
         }

@@ -20,7 +20,7 @@ use crate::{
 /// The time of the first volume's copy: before the first fault and the first membership change.
 const FIRST_COPY_NS: u64 = 1_900 * MS;
 /// The time for which a member writes after its volume was copied.
-const AGE_NS: u64 = 6 * SECOND;
+pub(super) const AGE_NS: u64 = 6 * SECOND;
 /// The time for which the copy is alone with the member that missed the election. It is enough for
 /// them to hold another, and to serve clients.
 const TEMPTED_NS: u64 = 5 * SECOND;
@@ -44,7 +44,7 @@ impl World {
     }
 
     /// Keeps a snapshot of the volume, which has what was synced and perhaps more.
-    fn copy_volume(&mut self, member: usize) {
+    pub(super) fn copy_volume(&mut self, member: usize) {
         let rng = &mut self.lasting.rng;
         let style = rng.pick(&CrashStyle::ALL).copied().unwrap_or(CrashStyle::LoseAll);
         let copy = self.members.get(member).map(|one| one.disk.crashed_copy(style, rng.draw()));
@@ -65,7 +65,7 @@ impl World {
         step_for(self, SECOND)
     }
 
-    fn serves(&self, member: usize) -> bool {
+    pub(super) fn serves(&self, member: usize) -> bool {
         let running = self.members.get(member).and_then(|one| one.running.as_ref());
         running.is_some_and(|running| running.handle.serves())
     }

@@ -42,6 +42,12 @@ pub(in crate::cluster) enum Illness {
     /// Its volume is put back to before a vote, and it first meets a member that missed the
     /// election.
     CopyBeforeVote,
+    /// Copies of running members are started beside them. All count as healthy.
+    StartedCopies,
+    /// All volumes are put back to snapshots of different times. Then all count as healthy.
+    Snapshots,
+    /// A majority is put back, and serves before the member starts that has seen it later.
+    LateMember,
     /// Its process dies within seconds of each start.
     CrashLoop,
     /// Its links are so thin that a large entry takes longer than any timeout.
@@ -65,6 +71,9 @@ impl Illness {
         Self::CrashLoop,
         Self::ThinLink,
         Self::OneWayLink,
+        Self::StartedCopies,
+        Self::Snapshots,
+        Self::LateMember,
     ];
 
     /// Its name in a run's summary.
@@ -79,6 +88,9 @@ impl Illness {
             Self::OldCopy => "old_copy",
             Self::CopyOfOtherMembers => "copy_of_other_members",
             Self::CopyBeforeVote => "copy_before_vote",
+            Self::StartedCopies => "started_copies",
+            Self::Snapshots => "snapshots",
+            Self::LateMember => "late_member",
             Self::CrashLoop => "crash_loop",
             Self::ThinLink => "thin_link",
             Self::OneWayLink => "one_way_link",
@@ -87,7 +99,15 @@ impl Illness {
 
     /// Whether it involves the other members, so that none of them can have an illness too.
     fn is_exclusive(self) -> bool {
-        matches!(self, Self::BadBlocks | Self::CopyOfOtherMembers | Self::CopyBeforeVote)
+        matches!(
+            self,
+            Self::BadBlocks
+                | Self::CopyOfOtherMembers
+                | Self::CopyBeforeVote
+                | Self::StartedCopies
+                | Self::Snapshots
+                | Self::LateMember
+        )
     }
 }
 
@@ -136,8 +156,11 @@ impl Plan {
             // backlog would need more than the link carries.
             self.network.overtakes = false;
         }
-        if first == Illness::CopyBeforeVote {
+        if matches!(first, Illness::CopyBeforeVote | Illness::LateMember) {
             self.members = 3;
+        }
+        if matches!(first, Illness::StartedCopies | Illness::Snapshots) {
+            self.members = self.members.max(3);
         }
         if first == Illness::BadBlocks {
             self.initial_level = quorate_etcd_kv::COMMAND_VERSION;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_etcd_server::{ReplacementStatus, fate, needs_replacement};
-use quorate_host::{Identity, RecoveredIdentity};
+use quorate_host::{Identity, OldCopy, RecoveredIdentity};
 use quorate_vfs::Vfs;
 
 use crate::{
@@ -31,8 +31,8 @@ const WAIT_NS: u64 = 15 * SECOND;
 /// The members that have met damage.
 #[derive(Debug, Default)]
 pub(super) struct Replacements {
-    /// The damage for which a member's last process ended.
-    notes: BTreeMap<usize, String>,
+    /// The damage for which a member's last process ended; `None` for an old copy.
+    notes: BTreeMap<usize, Option<String>>,
     requests: BTreeMap<usize, Request>,
     /// The members that were replaced, which happens at most once a day.
     replaced: BTreeSet<usize>,
@@ -41,7 +41,7 @@ pub(super) struct Replacements {
 /// A process that asks for its replacement.
 #[derive(Debug)]
 struct Request {
-    damage: String,
+    damage: Option<String>,
     began: u64,
     /// The last time that the others could have replaced it.
     replaceable_at: Option<u64>,
@@ -51,7 +51,8 @@ impl World {
     /// Notes the error of a process that ends, if it calls for a replacement.
     pub(in crate::cluster) fn note_damage(&mut self, member: usize, error: &anyhow::Error) {
         if self.lasting.harmed.contains(&member) && needs_replacement(error) {
-            self.lasting.replacements.notes.insert(member, format!("{error:#}"));
+            let damage = (!error.is::<OldCopy>()).then(|| format!("{error:#}"));
+            self.lasting.replacements.notes.insert(member, damage);
         }
     }
 
@@ -80,7 +81,7 @@ impl World {
         let remains = RecoveredIdentity::find(&disk, Path::new(DATA_DIR));
         let is_allowed = !self.lasting.replacements.replaced.contains(&member);
         let Some(remains) = remains.filter(|_| is_allowed) else {
-            return self.start_process(member, Some(request.damage));
+            return self.start_process(member, request.damage);
         };
         let rosters = self.ask_peers(member, request.replaceable_at.map(|_| &remains))?;
         let (status, _) = fate(&remains, &peer_urls(member), &rosters)
@@ -95,7 +96,7 @@ impl World {
         let is_stuck = self.now > request.replaceable_at.unwrap_or(request.began) + STUCK_NS;
         if is_stuck || self.now > request.began + WAIT_NS {
             self.chronicle.fault(self.now, Some(member), "is not replaced".into(), None);
-            return self.start_process(member, Some(request.damage));
+            return self.start_process(member, request.damage);
         }
         self.lasting.replacements.requests.insert(member, request);
         self.put(self.now + PAUSE_NS, Event::Replacement(member));

@@ -1,5 +1,6 @@
 //! The comparison of the initial members' directories.
 
+use bytes::Bytes;
 use quorate_node::{Entry, NodeIo};
 use quorate_raft::{EntryId, EntryKind, EntryMeta, HardState, Index, IoToken, SnapshotMeta};
 
@@ -22,8 +23,9 @@ fn directories_of_two(entry: &Entry) -> Vec<(NodeId, DirectoryId)> {
 impl Guarded {
     /// Hears a statement that confirms this start.
     fn hear_founders(&self, founders: Vec<(NodeId, DirectoryId)>) {
-        let known = Some(self.shown());
-        let statement = Statement { wants_reply: false, starts: starts(&[7]), known, founders };
+        let known = vec![self.shown()];
+        let statement =
+            Statement { wants_reply: false, starts: starts(&[7]), known, founders, standing: None };
         assert_eq!(self.guard.screen(self, TWO, statement.encode()), None);
     }
 

@@ -1,0 +1,142 @@
+//! Whose word counts, and who keeps a vote.
+
+use super::*;
+
+/// Starts a directory whose earlier run has left the logs with another mark than they have now.
+fn started_after_writes(vfs: &MemoryVfs) -> Guarded {
+    let earlier = Guarded::off(vfs);
+    earlier.guard.open(settings()).unwrap();
+    earlier.guard.state().record.lock().first_mark ^= 1;
+    earlier.guard.count_start(2).unwrap();
+    drop(earlier);
+    Guarded::start(vfs, 3)
+}
+
+fn with_step(mut starts: Vec<Generation>) -> Vec<Generation> {
+    starts.last_mut().unwrap().step = 1;
+    starts
+}
+
+#[test]
+fn start_is_stored_only_from_a_process_that_gets_the_messages() {
+    let one = Guarded::start(&MemoryVfs::new(), 1);
+    one.hear_process(starts(&[7]), &[], one.standing());
+    one.hear_process(starts(&[7, 8]), &[], Standing { heard: 0, ..one.standing() });
+    let question = one.said().pop().unwrap();
+    assert_eq!((question.wants_reply, question.known), (true, starts(&[7])));
+    assert_eq!(question.standing.unwrap().heard, 77);
+    one.hear_process(starts(&[7, 8]), &[], one.standing());
+    assert_eq!(one.said().pop().unwrap().known, starts(&[7, 8]));
+}
+
+#[test]
+fn started_copy_of_a_peer_takes_no_vote() {
+    let mut one = Guarded::start(&MemoryVfs::new(), 1);
+    let later = one.own_starts(&[1, 2]);
+    one.hear_process(starts(&[7]), &later, Standing { heard: 0, ..one.standing() });
+    assert!(one.end().is_none() && !one.guard.is_old() && !one.passes_message());
+    one.hear_process(starts(&[7]), &later[..1], one.standing());
+    assert!(one.passes_message());
+}
+
+#[test]
+fn writes_count_as_going_on_only_if_they_follow_the_copy() {
+    for has_seen_the_writer in [false, true] {
+        let vfs = MemoryVfs::new();
+        drop(Guarded::start(&vfs, 1));
+        let mut one = started_after_writes(&vfs);
+        one.guard.greet(TWO);
+        let mut lost = Generations { own: one.said().pop().unwrap().starts, ..Default::default() };
+        lost.own.truncate(1 + usize::from(has_seen_the_writer));
+        // However often the lost history has started.
+        (10..20).for_each(|nonce| lost.begin(nonce));
+        one.hear_process(starts(&[7]), &lost.own, one.standing());
+        assert!(one.end().is_none() && !one.passes_message());
+        let stance = one.guard.state().dispute.lock().stance();
+        assert_eq!((stance.is_old, stance.has_parted), (has_seen_the_writer, !has_seen_the_writer));
+    }
+}
+
+#[test]
+fn old_copy_drops_the_messages_that_had_passed_the_gate() {
+    let mut one = Guarded::start(&MemoryVfs::new(), 1);
+    one.hear_process(starts(&[7]), &one.own_starts(&[1, 2]), one.standing());
+    assert!(one.end().is_none());
+    let last = quorate_raft::EntryId::default();
+    let message = Message::RequestVote { term: Term(9), pre_vote: false, last, transfer: true };
+    one.process.host.take_peer_message(TWO, PeerMessage::Raft { group: SYSTEM_GROUP, message });
+    assert!(one.end().is_none());
+    assert_ne!(one.process.raft.view(SYSTEM_GROUP).unwrap().term, Term(9));
+}
+
+#[test]
+fn peer_on_an_old_copy_or_without_a_majority_is_ignored() {
+    let one = Guarded::start(&MemoryVfs::new(), 1);
+    let known = [one.shown()];
+    let stance = Stance { is_old: true, is_outvoted: true, has_parted: true };
+    for (shown, stance, passes) in [
+        (&[7, 8][..], Stance::default(), true),
+        (&[7, 9], Stance::default(), false),
+        (&[7, 8, 10], Stance::default(), true),
+        (&[7, 8, 10], stance, false),
+    ] {
+        one.hear_process(starts(shown), &known, Standing { stance, ..one.standing() });
+        assert_eq!(one.passes_message(), passes);
+    }
+    assert!(one.guard.evidence_for(TWO).is_none());
+}
+
+#[test]
+fn liar_cannot_part_two_members_by_its_starts() {
+    for distrusts in [false, true] {
+        let start = if distrusts { Guarded::distrusting } else { Guarded::start };
+        let one = start(&MemoryVfs::new(), 1);
+        let third = NodeId(3);
+        one.guard.state().record.lock().shown.peers.insert(third, with_step(starts(&[5, 6])));
+        let others = [(third, with_step(starts(&[5, 7])))].into();
+        one.hear_process(starts(&[7]), &[one.shown()], Standing { others, ..one.standing() });
+        assert_eq!(one.passes_message(), distrusts);
+    }
+}
+
+#[test]
+fn only_later_starts_of_the_same_history_are_learnt_from_another_member() {
+    let third = NodeId(3);
+    for (theirs, is_learnt) in [
+        (with_step(starts(&[5, 6, 7])), true),
+        (starts(&[5, 6, 7]), false),
+        (with_step(starts(&[5, 8, 9])), false),
+        (with_step(starts(&[5, 6].into_iter().chain(10..70).collect::<Vec<_>>())).repeat(2), false),
+    ] {
+        let mut record = Record::default();
+        record.shown.peers.insert(third, starts(&[5, 6]));
+        record.learn(&[(third, theirs.clone())].into());
+        assert_eq!(record.shown.peers[&third] == theirs, is_learnt);
+    }
+}
+
+#[test]
+fn first_step_follows_the_first_entry_at_once() {
+    let one = Guarded::start(&MemoryVfs::new(), 1);
+    one.guard.state().log_was_synced.store(true, Relaxed);
+    one.tick_after(STEP);
+    one.run_jobs();
+    assert_eq!(one.shown().step, 0);
+    one.write_log();
+    one.tick_after(Duration::ZERO);
+    one.run_jobs();
+    assert_eq!(one.shown().step, 1);
+}
+
+#[test]
+fn first_step_of_a_peer_is_stored_at_once() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::start(&vfs, 1);
+    for shown in [starts(&[7]), with_step(starts(&[7]))] {
+        one.hear_process(shown, &[], one.standing());
+    }
+    drop(one);
+    let one = Guarded::start(&vfs, 2);
+    one.guard.greet(TWO);
+    assert_eq!(one.said().pop().unwrap().known, with_step(starts(&[7])));
+}
