@@ -65,7 +65,11 @@ pub(crate) fn begin(
     drop(checks);
     if probes {
         let server = Arc::downgrade(shared);
-        let ask_again = move |_| server.upgrade().iter().for_each(|it| advance(it, id));
+        let ask_again = move |_| {
+            if let Some(server) = server.upgrade() {
+                advance(&server, id);
+            }
+        };
         let nothing = Command::LeaseCheckpoint(LeaseCheckpointRequest::default());
         shared.propose(&nothing, Scope::LeaderOf(term), Some(Waiter::Call(Box::new(ask_again))));
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_duties::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
-use quorate_raft::{Index, Membership, Mono, NodeId};
+use quorate_raft::{Index, Membership, Mono, NodeId, View};
 use quorate_tikv_region::{ReplicaId, StoreId};
 
 use crate::{RegionStore, coordinator::RegionReplica};
@@ -84,7 +84,7 @@ impl RegionStore {
             });
         let view = self.node.view(leader.region().group());
         let has_stored = |member: NodeId| {
-            let mut peers = view.iter().flat_map(|view| view.peers());
+            let mut peers = view.iter().flat_map(View::peers);
             member == leader.id.member()
                 || peers.any(|it| it.node == member && it.match_index > began)
         };

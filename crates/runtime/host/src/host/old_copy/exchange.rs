@@ -152,11 +152,12 @@ impl OldCopyGuard {
         if !is_proven {
             return false;
         }
-        self.change_gate(|gate| match (is_apart, gate.awaited.get_mut(&sender)) {
-            (true, _) => _ = gate.awaited.remove(&sender),
-            (false, held) => {
-                held.into_iter().for_each(|it| it.has_answered = true);
+        self.change_gate(|gate| {
+            if is_apart {
+                gate.awaited.remove(&sender);
+            } else {
                 gate.apart.remove(&sender);
+                gate.awaited.entry(sender).and_modify(|held| held.has_answered = true);
             }
         });
         let mut record = self.state().record.lock();

@@ -157,9 +157,8 @@ impl OldCopyGuard {
         {
             tracing::warn!(last = %first.last, "all voters run, and this old copy catches up");
             // The evidence stays, so a crash before the floors are reached begins the return again.
-            for accusation in std::mem::take(accusations).values() {
-                let mut record = self.state().record.lock();
-                accusation.known.last().into_iter().for_each(|later| record.adopt(*later));
+            for later in std::mem::take(accusations).values().filter_map(|it| it.known.last()) {
+                self.state().record.lock().adopt(*later);
             }
             self.open_above(&terms);
             state.returning = Some(terms);
