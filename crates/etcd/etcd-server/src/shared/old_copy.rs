@@ -66,8 +66,25 @@ pub(crate) fn own_finding(guard: &OldCopyGuard) -> Option<HealthFinding> {
 /// A finding for each member that was left behind when a majority went on from old copies. Both
 /// sides name the same member.
 pub(crate) fn parted_findings(shared: &Shared) -> impl Iterator<Item = HealthFinding> + use<> {
-    let names = shared.old_copy.left_behind().into_iter().map(|member| format!("{:x}", member.0));
-    names.chain(shared.old_copy.parted_stranger()).map(|member| {
+    let left = shared.old_copy.left_behind();
+    let me = shared.host.identity.me;
+    // Without a leader and without the old copy, neither side knows which one has the majority.
+    let mut undecided = shared.old_copy.parted_peers();
+    undecided.retain(|_| left.is_empty() && !shared.old_copy.is_old());
+    let undecided = undecided.into_iter().map(move |peer| {
+        let what = format!(
+            "Members {:x} and {:x} ignore each other: a third member was put back to an older \
+             state, and has gone on with one of them. Both may have acknowledged writes.",
+            me.min(peer).0,
+            me.max(peer).0
+        );
+        LOG_CONFLICT.finding(Severity::Critical, what).with_remedy(
+            "Start all members. If one is lost for good, save the data of both with `quorate \
+             backup save DIR --data-dir DATA`, and force a new cluster from the one to keep.",
+        )
+    });
+    let names = left.into_iter().map(|member| format!("{:x}", member.0));
+    let named = names.chain(shared.old_copy.parted_stranger()).map(|member| {
         let what = format!(
             "Member {member} has another log, and is ignored: a majority was put back to an older \
              state, and has gone on from there. Both sides may have acknowledged writes."
@@ -77,7 +94,8 @@ pub(crate) fn parted_findings(shared: &Shared) -> impl Iterator<Item = HealthFin
              DATA`. Then run `quorate ctl member replace {member}` at the majority, and start it \
              with an empty directory."
         ))
-    })
+    });
+    named.chain(undecided)
 }
 
 impl GuardedProgram for Shared {

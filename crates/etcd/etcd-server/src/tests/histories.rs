@@ -216,7 +216,8 @@ impl Run {
                 let count = self.random.one_of([1, 3, 20]);
                 let keys = self.write(count, 4_000);
                 self.promised.extend(keys);
-                let ms = self.random.one_of([450, 2_500]);
+                has_had_leader |= self.leader().is_some();
+                let ms = self.random.one_of([0, 450, 2_500]);
                 self.pass(ms);
                 has_had_leader |= self.leader().is_some();
             }

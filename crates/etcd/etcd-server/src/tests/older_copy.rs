@@ -278,6 +278,68 @@ fn late_member_ends_no_majority_and_keeps_its_own_writes() {
 }
 
 #[test]
+fn copies_from_just_before_a_new_term_are_noticed() {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let leader = cluster.leader();
+    put(&mut cluster, leader, 0..1);
+    cluster.pass_ms(4_500);
+    // The periodic step is now two seconds away.
+    put(&mut cluster, leader, 1..2);
+    cluster.pass_ms(200);
+    let newest = (leader + 1) % 3;
+    let copies = [leader, (leader + 2) % 3].map(|member| (member, cluster.copy_disk(member)));
+    cluster.handle(leader).0.replica.transfer_leader(cluster.handle(newest).membership().me);
+    cluster.run_until(|it| it.handle(newest).0.replica.status.leads().is_some());
+    put(&mut cluster, newest, 2..4);
+    cluster.pass_ms(200);
+    for (member, copy) in copies {
+        cluster.put_back(member, copy);
+    }
+    cluster.crash_all();
+    cluster.cut = [newest].into();
+    let leader = cluster.leader();
+    put(&mut cluster, leader, 10..20);
+    cluster.cut.clear();
+    connect(&cluster);
+    cluster.pass_ms(2_000);
+    assert!(finding(&cluster, newest, "log-conflict").unwrap().contains("has another log"));
+    assert!(!cluster.handle(newest).serves());
+}
+
+#[test]
+fn member_that_went_on_with_an_old_copy_ignores_the_newest_without_that_copy() {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let newest = cluster.leader();
+    let [old, behind] = [1, 2].map(|it| (newest + it) % 3);
+    put(&mut cluster, newest, 0..1);
+    cluster.pass_ms(4_500);
+    let copy = cluster.copy_disk(old);
+    cluster.cut = [behind].into();
+    put(&mut cluster, newest, 1..5);
+    cluster.pass_ms(4_500);
+    cluster.put_back(old, copy);
+    cluster.crash_all();
+    cluster.cut = [newest].into();
+    let leader = cluster.leader();
+    // No step is stored before the crash.
+    cluster.holds_jobs = true;
+    put(&mut cluster, leader, 10..11);
+    cluster.crash_all();
+    cluster.holds_jobs = false;
+    cluster.cut = [old].into();
+    connect(&cluster);
+    cluster.pass_ms(3_000);
+    for member in [newest, behind] {
+        assert!(finding(&cluster, member, "log-conflict").unwrap().contains("ignore each other"));
+        assert_eq!(cluster.handle(member).status().leader, None);
+    }
+    cluster.cut.clear();
+    connect(&cluster);
+    cluster.run_until(|it| it.handle(behind).serves() && it.handle(old).serves());
+    assert_eq!(revisions(&cluster)[behind], 3);
+}
+
+#[test]
 fn copies_of_all_members_from_one_moment_run() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();

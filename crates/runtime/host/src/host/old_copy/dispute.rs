@@ -345,6 +345,11 @@ impl OldCopyGuard {
         }
     }
 
+    /// The peers that this member ignores for their entries of another history.
+    pub fn parted_peers(&self) -> BTreeSet<NodeId> {
+        self.state().dispute.lock().parted.clone()
+    }
+
     /// An unknown caller that has another history, and is ignored.
     pub fn parted_stranger(&self) -> Option<String> {
         self.state().dispute.lock().stranger.clone()

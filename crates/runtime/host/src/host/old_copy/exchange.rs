@@ -1,7 +1,5 @@
 //! Sends statements and evidence, and acts on those of the peers.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use quorate_raft::{NodeId, Term};
 
@@ -46,9 +44,7 @@ impl OldCopyGuard {
     }
 
     pub(super) fn statement(&self, to: NodeId, wants_reply: bool) -> Statement {
-        let first = self.0.replica(SYSTEM_GROUP);
-        let voters: BTreeSet<_> = first.map_or_default(|it| it.members().voters);
-        let mut statement = self.state().record.lock().statement(to, &voters);
+        let mut statement = self.state().record.lock().statement(to);
         statement.wants_reply = wants_reply;
         statement.founders = self.0.founders();
         let standing = statement.standing.get_or_insert_default();
@@ -121,9 +117,9 @@ impl OldCopyGuard {
             !shares_leader && !self.distrusts_peers() && !self.0.makes(Bug::ThirdMembersIgnored);
         let record = self.state().record.lock();
         let is_old = record.accuses(sender, starts);
-        let is_parted = standing.as_ref().is_some_and(|Standing { stance, others, .. }| {
+        let is_parted = standing.as_ref().is_some_and(|Standing { stance, .. }| {
             (is_old && stance.has_parted && !stance.is_old)
-                || (compares_others && record.is_apart_from(others))
+                || (compares_others && record.is_apart_from(sender, statement))
         });
         let later = known.last().copied().filter(|known| !record.has_reached(*known));
         Differences { later, is_old, is_parted }
@@ -172,7 +168,8 @@ impl OldCopyGuard {
             record.forget(sender);
         } else {
             record.old_peers.remove(&sender);
-            is_write_due = record.note_starts(sender, starts);
+            // The starts that this member has not seen may be what shows the other history.
+            is_write_due = !is_parted && record.note_starts(sender, starts, lead.map(|it| it.0));
         }
         if let Some(standing) =
             standing.as_ref().filter(|_| shares_leader && !self.distrusts_peers())

@@ -74,6 +74,10 @@ impl LogSummary {
         is_majority(voters) && (voters_outgoing.is_empty() || is_majority(voters_outgoing))
     }
 
+    pub(super) fn is_voter(&self) -> bool {
+        self.membership.is_voter(self.id)
+    }
+
     /// Whether the replica needs no peer to commit.
     pub(super) fn is_alone(&self) -> bool {
         self.has_quorum(|voter| voter == self.id)

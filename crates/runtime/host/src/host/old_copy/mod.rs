@@ -65,7 +65,7 @@ pub(crate) use self::{
 };
 use super::Host;
 use crate::{
-    datadir::{DataDirError, Generation, Generations, OwnerIds},
+    datadir::{DataDirError, Generation, Generations, OwnerIds, SYSTEM_GROUP},
     env::nanoseconds,
 };
 
@@ -357,11 +357,15 @@ impl OldCopyGuard {
     /// Returns whether a periodic write is due.
     fn prepare_step(&self, now: Mono) -> bool {
         let state = self.state();
+        let leadership = self.0.replica(SYSTEM_GROUP).map(|it| it.status.leadership());
+        let term = leadership.and_then(|it| it.leader.and(Some(it.term)));
         let record = state.record.lock();
         let has_news = record.has_unwritten || state.log_was_synced.load(Relaxed);
         let has_appended = state.has_appended.load(Relaxed);
-        // The first step shows a new history to the peers, so it does not wait.
-        let is_first = has_appended && record.shown.current().step == 0 && !record.is_step_due;
+        // Another history may begin the same term, so the first step of a start or a term is urgent.
+        let is_first = has_appended
+            && !record.is_step_due
+            && (record.shown.current().step == 0 || term.is_some_and(|_| term != record.step_term));
         if !is_first && (now.since(record.stepped_at) < STEP_INTERVAL_NS || !has_news) {
             return false;
         }
@@ -374,9 +378,10 @@ impl OldCopyGuard {
         record.stepped_at = now;
         record.is_step_due |=
             (state.log_was_synced.swap(false, Relaxed) && has_appended) || is_first;
-        record.runs.retain(|peer, _| peers.contains(peer));
-        record.shown.peers.retain(|peer, _| peers.contains(peer));
-        record.old_peers.retain(|peer| peers.contains(peer));
+        if is_first {
+            record.step_term = term;
+        }
+        record.retain(&peers, term);
         is_watched
     }
 }

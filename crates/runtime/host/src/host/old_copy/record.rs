@@ -5,13 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_raft::{Mono, NodeId};
+use quorate_raft::{Mono, NodeId, Term};
 
 use super::{
     history,
     statement::{Standing, Statement},
 };
 use crate::datadir::{Generation, Generations, STARTS_KEPT};
+
+/// The most members, present and former, whose starts are kept.
+const PEERS_KEPT: usize = 64;
 
 type Starts = BTreeMap<NodeId, Vec<Generation>>;
 
@@ -28,6 +31,10 @@ pub(super) struct Record {
     pub(super) run: u64,
     /// The number of each peer's process.
     pub(super) runs: BTreeMap<NodeId, u64>,
+    /// The leader's term in which each peer has shown its last step.
+    step_terms: BTreeMap<NodeId, Option<Term>>,
+    /// The leader's term in which this member has taken its last step.
+    pub(super) step_term: Option<Term>,
     /// The later generations that count as reached, until a write has listed them.
     adopted: Vec<Generation>,
     /// The evidence has changed since the last write began.
@@ -52,11 +59,9 @@ pub(super) struct Draft {
 }
 
 impl Record {
-    /// A statement that also shows the starts of `voters`.
-    pub(super) fn statement(&self, to: NodeId, voters: &BTreeSet<NodeId>) -> Statement {
-        let of = |member: &NodeId| Some((*member, self.shown.peers.get(member)?.clone()));
-        let known = of(&to).map_or_default(|(_, starts)| starts);
-        let others = voters.iter().filter(|voter| **voter != to).filter_map(of).collect();
+    pub(super) fn statement(&self, to: NodeId) -> Statement {
+        let mut others = self.shown.peers.clone();
+        let known = others.remove(&to).unwrap_or_default();
         let mut starts = self.shown.own.clone();
         if let Some(newest) = starts.last_mut() {
             newest.mac = self.shown.mac(*newest).unwrap_or_default();
@@ -92,14 +97,32 @@ impl Record {
         known.is_some_and(|known| history::lacks(starts, known) && !is_same_start(known, starts))
     }
 
-    /// Whether this member and one that knows `others` have met a voter in different histories.
-    pub(super) fn is_apart_from(&self, others: &Starts) -> bool {
-        others.iter().any(|(voter, theirs)| {
-            self.shown.peers.get(voter).is_some_and(|own| history::are_apart(own, theirs))
+    /// Whether this member and the sender of `statement` have met a third in different histories.
+    pub(super) fn is_apart_from(&self, sender: NodeId, statement: &Statement) -> bool {
+        let known = self.shown.peers.get(&sender).map_or_default(Vec::as_slice);
+        let has_written = [
+            history::has_new_marks(&self.shown.own, &statement.known),
+            history::has_new_marks(&statement.starts, known),
+        ];
+        statement.standing.iter().flat_map(|it| &it.others).any(|(third, theirs)| {
+            let own = self.shown.peers.get(third);
+            own.is_some_and(|own| history::are_apart([own, theirs], has_written))
         })
     }
 
-    /// Takes over what a member of the same history knows of voters that this one has missed. A
+    /// Forgets all members but `peers`. The starts of a former member may be all that tells this
+    /// history from a peer's, so they stay until each peer has stepped in the leader's `term`.
+    pub(super) fn retain(&mut self, peers: &BTreeSet<NodeId>, term: Option<Term>) {
+        self.runs.retain(|peer, _| peers.contains(peer));
+        self.old_peers.retain(|peer| peers.contains(peer));
+        self.step_terms.retain(|peer, _| peers.contains(peer));
+        let has_followed = |peer| term.is_some() && self.step_terms.get(peer) == Some(&term);
+        if peers.iter().all(has_followed) || self.shown.peers.len() > PEERS_KEPT {
+            self.shown.peers.retain(|peer, _| peers.contains(peer));
+        }
+    }
+
+    /// Takes over what a member of the same history knows of others that this one has missed. A
     /// start without entries is left to its own statement, which awaits the write.
     pub(super) fn learn(&mut self, others: &Starts) {
         for (voter, own) in &mut self.shown.peers {
@@ -128,8 +151,14 @@ impl Record {
     }
 
     /// Notes the starts of a peer that this member does not [accuse](Self::accuses). Returns
-    /// whether they must be written at once: for a new start, or its first entries.
-    pub(super) fn note_starts(&mut self, peer: NodeId, starts: &[Generation]) -> bool {
+    /// whether they must be written at once: for a new start, or the first step of a start or of a
+    /// leader's `term`.
+    pub(super) fn note_starts(
+        &mut self,
+        peer: NodeId,
+        starts: &[Generation],
+        term: Option<Term>,
+    ) -> bool {
         let starts = starts.get(starts.len().saturating_sub(STARTS_KEPT)..).unwrap_or_default();
         let Some(newest) = starts.last() else { return false };
         let is_waiting = self.new_starts.contains_key(&peer);
@@ -143,7 +172,7 @@ impl Record {
             starts.clone_into(known);
             self.has_unwritten = true;
         }
-        step == 0 && newest.step > 0
+        newest.step > step && (self.step_terms.insert(peer, term) != Some(term) || step == 0)
     }
 
     /// The file's next content.

@@ -157,7 +157,12 @@ impl OldCopyGuard {
         {
             tracing::warn!(last = %first.last, "all voters run, and this old copy catches up");
             // The evidence stays, so a crash before the floors are reached begins the return again.
-            for later in std::mem::take(accusations).values().filter_map(|it| it.known.last()) {
+            // A learner with newer entries stays an accuser, and so keeps them.
+            let is_covered = |peer: &NodeId, _: &mut Accusation| {
+                reports.all.get(peer).is_some_and(|it| terms.covers(&it.logs))
+            };
+            let covered: Vec<_> = accusations.extract_if(.., is_covered).collect();
+            for later in covered.iter().filter_map(|(_, it)| it.known.last()) {
                 self.state().record.lock().adopt(*later);
             }
             self.open_above(&terms);

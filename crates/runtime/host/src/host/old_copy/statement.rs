@@ -42,7 +42,7 @@ pub(super) struct Standing {
     pub(super) stance: Stance,
     /// The term in which the sender follows a leader, and the number of that leader's process.
     pub(super) lead: Option<(Term, u64)>,
-    /// The starts of the other voters, as the sender knows them.
+    /// The starts of the other members, as the sender knows them.
     pub(super) others: BTreeMap<NodeId, Vec<Generation>>,
     pub(super) logs: Option<Logs>,
 }

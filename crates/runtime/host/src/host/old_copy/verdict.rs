@@ -120,7 +120,8 @@ impl Reports<'_> {
     }
 
     /// The terms of a return, if nobody is [absent](Self::absent). `None` unless this member and a
-    /// quorum are of one history, whose newest logs have all that anybody knows to be committed.
+    /// quorum are of one history, whose newest logs have all that any voter knows to be committed.
+    /// A learner's log cannot lead, and so sets no floor.
     pub(super) fn terms_of_return(&self) -> Option<Return> {
         let takes_part = |member| self.all.get(&member).is_some_and(|it| !it.stance.is_outvoted);
         let mut newest = BTreeMap::<GroupId, &LogSummary>::new();
@@ -128,13 +129,13 @@ impl Reports<'_> {
             if report.stance.has_parted {
                 return None;
             }
-            for (group, log) in &report.logs {
+            for (group, log) in report.logs.iter().filter(|(_, log)| log.is_voter()) {
                 let known = newest.entry(*group).or_insert(log);
                 *known = std::cmp::max_by_key(*known, log, |it| it.last);
             }
         }
         let is_contradicted = |(group, log): (&GroupId, &LogSummary)| {
-            newest.get(group).is_some_and(|newest| log.is_contradicted_by(newest))
+            log.is_voter() && newest.get(group).is_some_and(|it| log.is_contradicted_by(it))
         };
         if !takes_part(self.me)
             || !newest.get(&SYSTEM_GROUP)?.has_quorum(takes_part)
@@ -156,6 +157,11 @@ impl Reports<'_> {
 }
 
 impl Return {
+    /// Whether no log of `logs` goes beyond its floor.
+    pub(super) fn covers(&self, logs: &Logs) -> bool {
+        logs.iter().all(|(group, log)| self.floors.get(group).is_some_and(|it| log.last <= it.last))
+    }
+
     /// Whether the durable part of each log has reached its floor.
     pub(super) fn is_reached_by(&self, own: &Logs) -> bool {
         self.groups.iter().all(|group| {

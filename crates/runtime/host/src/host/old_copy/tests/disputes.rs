@@ -116,6 +116,29 @@ fn only_later_starts_of_the_same_history_are_learnt_from_another_member() {
 }
 
 #[test]
+fn starts_of_a_former_member_stay_until_each_peer_has_followed_the_leader() {
+    let former = NodeId(3);
+    let peers = [TWO].into();
+    let mut record = Record::default();
+    record.shown.peers = [(TWO, starts(&[7])), (former, starts(&[5]))].into();
+    assert!(record.note_starts(TWO, &with_step(starts(&[7])), Some(Term(2))));
+    for (term, stays) in [(None, true), (Some(Term(3)), true), (Some(Term(2)), false)] {
+        record.retain(&peers, term);
+        assert_eq!(record.shown.peers.contains_key(&former), stays);
+    }
+}
+
+#[test]
+fn starts_of_former_members_are_bounded() {
+    let mut record = Record::default();
+    for (count, kept) in [(64, 64), (65, 1)] {
+        record.shown.peers = (1..=count).map(|it| (NodeId(it), starts(&[it]))).collect();
+        record.retain(&[TWO].into(), None);
+        assert_eq!(record.shown.peers.len(), kept);
+    }
+}
+
+#[test]
 fn first_step_follows_the_first_entry_at_once() {
     let one = Guarded::start(&MemoryVfs::new(), 1);
     one.guard.state().log_was_synced.store(true, Relaxed);

@@ -80,6 +80,14 @@ fn no_return_has_a_log_of_another_history() {
 }
 
 #[test]
+fn newer_log_of_a_learner_sets_no_floor_and_is_not_covered() {
+    let all = [old(1, &[1], 1), old(2, &[1], 1), old(3, &[1, 1], 2), old(4, &[1, 1, 1], 3)];
+    let terms = seen_by_first(&all).terms_of_return().unwrap();
+    assert_eq!(terms.floors[&SYSTEM_GROUP].last, entry(1, 2));
+    assert_eq!(all.map(|it| terms.covers(&it.logs)), [true, true, true, false]);
+}
+
+#[test]
 fn no_committed_entry_is_given_up_for_a_return() {
     for (commit, may_return) in [(1, true), (2, false)] {
         let all = [old(1, &[1, 3], 1), old(2, &[1, 1], commit), old(3, &[1, 2], 1)];
