@@ -67,6 +67,7 @@ impl<T: Test> World<'_, T> {
         for peer in (0..self.members.len()).filter(|peer| *peer != number) {
             let boot = self.members.get(peer).map_or(0, |peer| peer.boots);
             let at = self.now + self.random.within(MS, 20 * MS);
+            self.disconnections.insert((peer, number), at);
             self.put(at, Event::Member(peer, boot, Happening::Disconnected(number)));
         }
     }

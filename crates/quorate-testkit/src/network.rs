@@ -77,7 +77,9 @@ impl<T: Test> World<'_, T> {
         });
         let boot = self.members.get(number).map_or(0, |member| member.boots);
         if let Some((id, peer_info)) = peer_info {
-            let at = self.now + self.random.within(MS, 20 * MS);
+            // The end of the earlier connection would otherwise close this one for good.
+            let earliest = self.disconnections.get(&(number, peer)).map_or(0, |at| at + 1);
+            let at = earliest.max(self.now + self.random.within(MS, 20 * MS));
             self.put(at, Event::Member(number, boot, Happening::Connected(peer, id, peer_info)));
         }
     }

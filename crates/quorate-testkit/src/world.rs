@@ -79,6 +79,8 @@ pub(crate) struct World<'a, T: Test> {
     pub(crate) cuts: BTreeMap<(usize, usize), u64>,
     /// The arrival time of the last message on each lane.
     pub(crate) last_arrivals: BTreeMap<(usize, usize, bool), u64>,
+    /// The time at which a member learns of a peer's last crash, by member and peer.
+    pub(crate) disconnections: BTreeMap<(usize, usize), u64>,
     pub(crate) members: Vec<Member<T::Machine>>,
     pub(crate) clients: Vec<Client>,
     pub(crate) operator: Operator,
@@ -135,6 +137,7 @@ impl<'a, T: Test> World<'a, T> {
             network: draft.network,
             cuts: BTreeMap::new(),
             last_arrivals: BTreeMap::new(),
+            disconnections: BTreeMap::new(),
             members: (0..draft.members).map(|number| Member::new(draft, number)).collect(),
             clients: Vec::new(),
             operator: Operator::new(draft),

@@ -102,6 +102,20 @@ fn operations_are_all_carried_out_however_long_they_take() {
 }
 
 #[test]
+fn member_that_restarts_at_once_is_connected_again() {
+    let plan = Plan { members: 2..=2, faults: 0, operations: 1, ..Plan::default() };
+    for seed in 0..8 {
+        let draft = Draft { network: Network::CALM, ..Draft::new(&plan, seed) };
+        let mut world = World::new(&Counting, &draft);
+        while world.advance(500 * MS).unwrap() {}
+        world.crash(0, CrashStyle::LoseAll, world.now);
+        while world.advance(600 * MS).unwrap() {}
+        let other = world.members.last().unwrap().running.as_ref().unwrap();
+        assert!(other.connected.contains_key(&0), "seed {seed}");
+    }
+}
+
+#[test]
 fn runs_have_leaders_crashes_and_snapshots() {
     let stories: Vec<Story> = (0..10).map(story).collect();
     for what in [
