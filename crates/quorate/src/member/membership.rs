@@ -6,7 +6,7 @@ use quorate_raft::{Membership, NodeId};
 
 use super::Member;
 use crate::{
-    Error, StateMachine,
+    Error, FatalKind, StateMachine,
     command::Command,
     replicated::{Change, Goal, Record, later_node},
 };
@@ -145,7 +145,8 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Removes a member, and waits until it has left. It then [ends](Self::ended) by itself. A
-    /// member that removes itself does not wait.
+    /// member that removes itself waits only until it has lost its vote, and not at all if it has
+    /// further groups, which it must keep serving until they have moved.
     ///
     /// A member that is down while a further group has no leader, or moves to a member that is
     /// down, only loses its vote in group 0, and the call returns then. It stays
@@ -172,7 +173,13 @@ impl<M: StateMachine> Member<M> {
                 || self.nodes().iter().any(|one| one.0 == it.node);
             is_listed && !process.only_lingers(it.node)
         };
-        let has_left = || (id == self.id() || !known().any(is_in)).then_some(());
+        let has_no_vote = || {
+            process.group_count() > 1
+                || !first.members().is_voter(process.host.identity.me)
+                || process.ended.error.get().is_some_and(|it| it.kind() == FatalKind::Removed)
+        };
+        let has_left = || if id == self.id() { has_no_vote() } else { !known().any(is_in) };
+        let has_left = || has_left().then_some(());
         process.until(process.config.call_timeout(), has_left).await.map_err(Error::after_change)
     }
 

@@ -64,6 +64,23 @@ async fn changes_that_make_no_sense_are_refused() {
 }
 
 #[tokio::test]
+async fn member_that_removes_itself_waits_while_its_vote_is_needed() {
+    let cluster = Cluster::new(28975, 3);
+    let hasty = started(cluster.config(2).request_timeout(Duration::from_secs(1)));
+    let [first, third] = [1, 3].map(|id| cluster.start(id));
+    add(&third, 0..1).await;
+    drop(third);
+    // The call is safe to repeat, and may time out before the removal is recorded.
+    until(async || {
+        assert!(hasty.remove_member(2).await.is_err());
+        first.members().iter().any(|it| it.role == MemberRole::Leaving)
+    })
+    .await;
+    let third = cluster.start(3);
+    voters(&third, &[1, 3]).await;
+}
+
+#[tokio::test]
 async fn a_lost_directory_is_refused_until_its_member_is_replaced() {
     let cluster = Cluster::new(28003, 3);
     let mut members = cluster.start_all();
