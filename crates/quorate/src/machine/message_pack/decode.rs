@@ -154,7 +154,16 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
     forward_compounds! {
         deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: Name) deserialize_tuple_struct(name: Name, len: usize)
-        deserialize_enum(name: Name, variants: Names)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: Name,
+        variants: Names,
+        visitor: V,
+    ) -> Result<V::Value, T::Error> {
+        self.input.expect_variant(variants);
+        self.inner.deserialize_enum(name, variants, self.input.wrap(visitor))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -169,8 +178,11 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
 
     /// The key of a struct with a flattened field, which declares none of its names.
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
-        self.input.has_hidden.set(true);
-        self.deserialize_str(visitor)
+        let input = self.input;
+        input.has_hidden.set(true);
+        let key = self.deserialize_str(visitor);
+        input.flat_key_end.set(Some(input.window.borrow().at));
+        key
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
@@ -183,10 +195,16 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
         let Self { inner, input, .. } = self;
-        input.visit_text(visitor, |visitor| match input.take_nil::<T::Error>()? {
+        let was_buffering = input.is_buffering.replace(true);
+        if !was_buffering {
+            input.expect_any::<V>();
+        }
+        let value = input.visit_text(visitor, |visitor| match input.take_nil::<T::Error>()? {
             Some(nil) => nil.deserialize_any(visitor),
             None => inner.deserialize_any(Adapter { role: Role::Any, ..input.wrap(visitor) }),
-        })
+        });
+        input.is_buffering.set(was_buffering);
+        value
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {

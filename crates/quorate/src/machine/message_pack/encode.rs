@@ -11,7 +11,7 @@ use serde::{
 
 use super::{
     READABLE_MARK, SOME_NIL, VALUE_DEPTH_MAX,
-    token::{self, Token, mix},
+    token::{self, Kind, Token, mix},
 };
 use crate::{BoxError, machine::TooDeep};
 
@@ -21,6 +21,9 @@ const WRAPPERS_MAX: usize = 4 * VALUE_DEPTH_MAX;
 const PIECE_BYTES: usize = 64 << 10;
 /// The first capacity of the buffer, which holds most commands.
 const FIRST_BYTES: usize = 128;
+
+/// The levels at which the whole path to a field identifies it.
+const PATH_LEVELS: usize = 16;
 
 type Name = &'static str;
 
@@ -40,8 +43,8 @@ pub(super) enum Layout {
 /// Writes one value.
 pub(super) struct Encoder<'w> {
     pub(super) bytes: Vec<u8>,
-    /// Identifies each variant that was written, and each field with its place and with whether it
-    /// was skipped, empty or neither. The numbers hold only in this process.
+    /// Identifies each variant that was written, and each field with its path and with whether it
+    /// was skipped, empty or of which kind. The numbers hold only in this process.
     pub(super) names: Vec<u64>,
     /// Whether it has written [`SOME_NIL`], which release 0.1.4 cannot decode.
     pub(super) has_extension: bool,
@@ -50,6 +53,9 @@ pub(super) struct Encoder<'w> {
     layout: Layout,
     stream: Option<&'w mut dyn Write>,
     collects_names: bool,
+    notes_skips: bool,
+    /// Whether the next string is the tag of an enum.
+    is_tag: bool,
     is_too_deep: bool,
     /// The arrays and maps around the value that is being written.
     depth: usize,
@@ -60,8 +66,10 @@ pub(super) struct Encoder<'w> {
     somes: usize,
     /// The range of the last field's name in `bytes`.
     field: (usize, usize),
-    /// Identifies the field or the variant that holds the value.
+    /// Identifies the path to the value.
     place: u64,
+    /// Identifies the type at each level around it.
+    types: [u16; PATH_LEVELS],
 }
 
 impl<'w> Encoder<'w> {
@@ -79,6 +87,8 @@ impl<'w> Encoder<'w> {
             layout,
             stream: None,
             collects_names: false,
+            notes_skips: false,
+            is_tag: false,
             is_too_deep: false,
             depth: 0,
             unmeasured: 0,
@@ -86,11 +96,17 @@ impl<'w> Encoder<'w> {
             somes: 0,
             field: (0, usize::MAX),
             place: 0,
+            types: [0; PATH_LEVELS],
         }
     }
 
     pub(super) fn collecting_names(self) -> Self {
         Self { collects_names: true, ..self }
+    }
+
+    /// Tells a tally of each skipped field, in bytes that only it reads.
+    pub(super) fn noting_skips(self, notes_skips: bool) -> Self {
+        Self { notes_skips, ..self }
     }
 
     pub(super) fn streaming(self, to: &'w mut dyn Write) -> Self {
@@ -155,12 +171,21 @@ impl<'w> Encoder<'w> {
         }
     }
 
-    /// Writes the name of a variant, and returns the number that identifies it.
+    /// Notes a variant, and returns the number that identifies it.
     fn variant(&mut self, name: Name, variant: Name) -> u64 {
         let own = mix(id(name), id(variant));
         self.note(mix(self.place, own));
-        token::write_text(&mut self.bytes, variant);
         own
+    }
+
+    /// The path from which the parts of the type `name` go on, which takes the last `levels`. It
+    /// begins anew where a type contains itself, so that a command type has few paths.
+    fn base(&mut self, name: Option<Name>, levels: usize) -> u64 {
+        let Some(types) = self.types.get_mut(..self.depth) else { return 0 };
+        let (outer, own) = types.split_at_mut(self.depth - levels);
+        let number = name.map_or(0, |it| (id(it) >> 48) as u16 | 1);
+        own.fill(number);
+        if name.is_some() && outer.contains(&number) { 0 } else { self.place }
     }
 
     /// Begins an array or a map, inside the map of its `variant` if it has one.
@@ -177,11 +202,13 @@ impl<'w> Encoder<'w> {
             return Err(self.too_deep());
         }
         let outer = self.place;
+        let is_type = !name.is_empty() || is_map && length.is_none();
+        let base = if self.collects_names { self.base(is_type.then_some(name), levels) } else { 0 };
         let mut own = id(name);
         if let Some(variant) = variant {
             token::write_header(&mut self.bytes, true, 1);
             own = self.variant(name, variant);
-            self.place = own;
+            token::write_text(&mut self.bytes, variant);
         }
         match length {
             Some(length) => token::write_header(&mut self.bytes, is_map, length),
@@ -191,7 +218,18 @@ impl<'w> Encoder<'w> {
         self.field = (0, usize::MAX);
         let header_at = length.is_none().then_some(self.bytes.len());
         let encoder = self;
-        Ok(Parts { encoder, levels, is_map, header_at, count: 0, outer, own, key: None, key_at: 0 })
+        Ok(Parts {
+            encoder,
+            levels,
+            is_map,
+            header_at,
+            count: 0,
+            outer,
+            base,
+            own,
+            key: None,
+            key_at: 0,
+        })
     }
 
     fn leaf(&mut self) -> rmp_serde::Serializer<&mut Vec<u8>> {
@@ -219,6 +257,8 @@ pub(super) struct Parts<'a, 'w> {
     count: usize,
     /// The encoder's `place` outside.
     outer: u64,
+    /// The path from which those of the parts go on.
+    base: u64,
     /// Identifies the type and the variant.
     own: u64,
     /// Identifies the key of a map that was just written, if it names a field.
@@ -240,23 +280,32 @@ impl Parts<'_, '_> {
         if is_due { self.encoder.flush() } else { Ok(()) }
     }
 
+    /// Writes a part of a tuple.
+    fn position<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.encoder.place = mix(mix(self.base, self.own), self.count as u64);
+        self.element(value)
+    }
+
     /// Writes the value of the field that `key` identifies.
     fn value<T: Serialize + ?Sized>(&mut self, key: u64, value: &T) -> Result<(), Error> {
+        let is_tag = is_name::<T>() && (self.count == 0 || self.header_at.is_some());
         self.encoder.has_fields = true;
+        self.encoder.is_tag = is_tag && self.encoder.marks();
         if !self.encoder.collects_names {
             return self.element(value);
         }
-        let place = mix(self.own, key);
+        let place = mix(mix(self.base, self.own), key);
         self.encoder.place = place;
         self.element(value)?;
         let written = self.encoder.bytes.split_at(self.key_at).1;
         let mut state = 0;
-        if is_name::<T>() && self.count == 1 {
-            // This is the tag of an enum, whose variants may have fields of the same names.
+        if is_tag {
+            // The variants of this enum may have fields of the same names.
             self.own = mix(self.own, token::hash(written));
             state = self.own;
         } else if token::is_empty(written).is_ok_and(|it| !it) {
-            state = 1;
+            let name = token::next(written).map_or(0, |(_, length)| length);
+            state = 3 + Kind::of(written.split_at(name).1) as u64;
         }
         self.encoder.note(mix(mix(self.outer, place), state));
         Ok(())
@@ -317,7 +366,11 @@ impl<'a, 'w> Serializer for &'a mut Encoder<'w> {
     }
 
     fn serialize_str(self, text: &str) -> Result<(), Error> {
-        token::write_text(&mut self.bytes, text);
+        if std::mem::take(&mut self.is_tag) && !text.is_empty() {
+            token::write_variant(&mut self.bytes, text);
+        } else {
+            token::write_text(&mut self.bytes, text);
+        }
         Ok(())
     }
 
@@ -346,7 +399,8 @@ impl<'a, 'w> Serializer for &'a mut Encoder<'w> {
 
     fn serialize_unit_variant(self, name: Name, _: u32, variant: Name) -> Result<(), Error> {
         self.variant(name, variant);
-        Ok(())
+        self.is_tag = self.marks();
+        self.serialize_str(variant)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -368,7 +422,8 @@ impl<'a, 'w> Serializer for &'a mut Encoder<'w> {
         value: &T,
     ) -> Result<(), Error> {
         let mut parts = self.begin(name, None, true, Some(1))?;
-        parts.encoder.place = parts.encoder.variant(name, variant);
+        parts.encoder.place = mix(parts.base, parts.encoder.variant(name, variant));
+        token::write_text(&mut parts.encoder.bytes, variant);
         parts.part(value).map(|()| parts.finish())
     }
 
@@ -431,9 +486,9 @@ macro_rules! compounds {
             }
         }
     )*};
-    (@$method:ident elements) => {
+    (@$method:ident each $write:ident) => {
         fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-            self.element(value)
+            self.$write(value)
         }
     };
     (@$method:ident fields) => {
@@ -443,6 +498,9 @@ macro_rules! compounds {
 
         fn skip_field(&mut self, key: Name) -> Result<(), Error> {
             self.encoder.has_skipped = true;
+            if self.encoder.notes_skips {
+                token::write_skipped(&mut self.encoder.bytes, self.encoder.depth, key);
+            }
             self.encoder.note(mix(mix(self.outer, mix(self.own, id(key))), 2));
             Ok(())
         }
@@ -450,10 +508,10 @@ macro_rules! compounds {
 }
 
 compounds! {
-    SerializeSeq::serialize_element { elements }
-    SerializeTuple::serialize_element { elements }
-    SerializeTupleStruct::serialize_field { elements }
-    SerializeTupleVariant::serialize_field { elements }
+    SerializeSeq::serialize_element { each element }
+    SerializeTuple::serialize_element { each position }
+    SerializeTupleStruct::serialize_field { each position }
+    SerializeTupleVariant::serialize_field { each position }
     SerializeStruct::serialize_field { fields }
     SerializeStructVariant::serialize_field { fields }
 }
@@ -470,7 +528,9 @@ impl ser::SerializeMap for Parts<'_, '_> {
         // No flush moves these keys: one is a single string, and the other's header waits.
         if self.encoder.marks() && (is_name::<T>() || self.header_at.is_some()) {
             // The key of a flattened map is data, so it counts whatever its value is.
-            self.encoder.mark(start, !is_name::<T>());
+            if !token::is_variant(self.encoder.bytes.split_at(start).1) {
+                self.encoder.mark(start, !is_name::<T>());
+            }
             let name = self.encoder.bytes.split_at(start).1;
             self.key_at = start;
             self.key = Some(if is_name::<T>() { token::hash(name) } else { 0 });

@@ -1,6 +1,7 @@
 //! The bytes of one value while it is decoded, and the verdict on the fields that it lacks.
 
 use std::{
+    any::type_name,
     borrow::Cow,
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -12,6 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     READABLE_MARK, VALUE_DEPTH_MAX,
     encode::{Encoder, Layout},
+    loss::Audit,
     tally::Tally,
     token::{self, Short, Token},
 };
@@ -25,14 +27,6 @@ const PIECE_BYTES: u64 = 64 << 10;
 pub(super) type Name = &'static str;
 pub(super) type Names = &'static [Name];
 
-/// The error of a value that would be dropped.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the field `{0}` has a value, and this program does not read it: run the release that wrote \
-     it, keep the name with `#[serde(rename = \"{0}\")]`, or list it in `Machine::DROPPED_FIELDS`"
-)]
-struct UnknownField(String);
-
 /// The source, which the adapter shares with the deserializer.
 pub(super) struct Input<'r> {
     pub(super) window: RefCell<Window<'r>>,
@@ -45,6 +39,14 @@ pub(super) struct Input<'r> {
     pub(super) has_hidden: Cell<bool>,
     /// Whether such a value has other bytes when it is written again.
     pub(super) has_other_bytes: bool,
+    /// Whether it lacks something of the input, for which there is an excuse.
+    pub(super) has_excused: bool,
+    /// Whether serde is filling its buffer.
+    pub(super) is_buffering: Cell<bool>,
+    /// The offset after the last key of a struct with a flattened field.
+    pub(super) flat_key_end: Cell<Option<usize>>,
+    /// The offsets of the untagged enums outside of such a buffer, unless the input is a stream.
+    pub(super) untagged: RefCell<Vec<usize>>,
     /// The last key of a struct, if the struct does not declare it.
     undeclared: Cell<Option<Undeclared>>,
     /// The marked fields whose values were ignored.
@@ -55,8 +57,10 @@ pub(super) struct Input<'r> {
 
 /// A field that its struct does not declare.
 enum Undeclared {
-    /// It is empty, or the program lists it.
+    /// The program lists it, or it is empty and an earlier release wrote it.
     Droppable,
+    /// It may be dropped, unless a default takes its place.
+    Empty,
     Marked(Vec<u8>),
     /// An earlier release wrote it.
     Unmarked,
@@ -110,7 +114,7 @@ impl<'r> Input<'r> {
         Self::new(Window {
             bytes: Vec::new().into(),
             at: 0,
-            stream: Some((from, Tally::new().into())),
+            stream: Some((from, Tally::new(Vec::new()).into())),
         })
     }
 
@@ -122,6 +126,10 @@ impl<'r> Input<'r> {
             has_unknown: false.into(),
             has_hidden: false.into(),
             has_other_bytes: false,
+            has_excused: false,
+            is_buffering: false.into(),
+            flat_key_end: None.into(),
+            untagged: RefCell::default(),
             undeclared: None.into(),
             ignored: RefCell::default(),
             translated: None,
@@ -138,7 +146,7 @@ impl<'r> Input<'r> {
     ) -> Result<T, BoxError> {
         let value = self.decode_unchecked(levels)?;
         if self.has_hidden.get() || !self.ignored.get_mut().is_empty() {
-            self.check(&value)?;
+            self.check(&value, levels)?;
         }
         Ok(value)
     }
@@ -223,12 +231,11 @@ impl<'r> Input<'r> {
         self.has_unknown.set(true);
         let undeclared = window.peek(|bytes| {
             Ok(match token::next(bytes)? {
-                (Token::Field { name, .. }, _)
-                    if !dropping::is_listed(name) && !token::is_empty(bytes)? =>
-                {
-                    Undeclared::Marked(name.to_vec())
+                (Token::Field { name, .. }, _) if dropping::is_listed(name) => {
+                    Undeclared::Droppable
                 }
-                (Token::Field { .. }, _) => Undeclared::Droppable,
+                (Token::Field { .. }, _) if token::is_empty(bytes)? => Undeclared::Empty,
+                (Token::Field { name, .. }, _) => Undeclared::Marked(name.to_vec()),
                 (_, length) if token::is_empty(bytes.split_at(length).1)? => Undeclared::Droppable,
                 _ => Undeclared::Unmarked,
             })
@@ -240,42 +247,79 @@ impl<'r> Input<'r> {
     /// Notes that the next value is ignored.
     pub(super) fn ignore(&self) {
         match self.undeclared.take() {
-            None => self.has_hidden.set(true),
+            None | Some(Undeclared::Empty) => self.has_hidden.set(true),
             Some(Undeclared::Droppable) => {}
             Some(Undeclared::Marked(name)) => _ = self.ignored.borrow_mut().insert(name),
             Some(Undeclared::Unmarked) => dropping::note_loss(),
         }
     }
 
+    /// Notes it if the next value is a unit variant that is not one of `variants`.
+    pub(super) fn expect_variant(&self, variants: Names) {
+        let is_unknown = self.window.borrow_mut().peek(|bytes| {
+            let (Token::Text(name) | Token::Field { name, .. }, _) = token::next(bytes)? else {
+                return Ok(false);
+            };
+            Ok(!variants.iter().any(|it| it.as_bytes() == name))
+        });
+        if is_unknown.unwrap_or(true) {
+            self.has_hidden.set(true);
+        }
+    }
+
+    /// Notes that a visitor of type `V` takes the next value whatever its kind is. Only that type
+    /// tells an untagged enum from a tagged one.
+    pub(super) fn expect_any<V>(&self) {
+        if size_of::<V>() > 0 || !type_name::<V>().contains("::ContentVisitor") {
+            return;
+        }
+        self.has_hidden.set(true);
+        let window = self.window.borrow();
+        if window.stream.is_none() && self.flat_key_end.get() != Some(window.at) {
+            self.untagged.borrow_mut().push(window.at);
+        }
+    }
+
     /// Checks that `value`, written again, has all the values of the input.
-    fn check(&mut self, value: &impl Serialize) -> Result<(), BoxError> {
-        let encoder =
-            Encoder::new(if self.is_readable { Layout::Readable } else { Layout::Marked });
+    fn check<T: Serialize + DeserializeOwned>(
+        &mut self,
+        value: &T,
+        levels: usize,
+    ) -> Result<(), BoxError> {
+        let layout = if self.is_readable { Layout::Readable } else { Layout::Marked };
+        let again = || Encoder::new(layout).write(value).map(|it| it.bytes);
         let window = self.window.get_mut();
-        let (read, again) = if let Some((_, read)) = window.stream.take() {
-            let mut again = Tally::new();
-            let written = encoder.streaming(&mut again).write(value).map(drop);
-            (*read, written.map(|()| again))
+        let mut tally = if let Some((_, tally)) = window.stream.take() {
+            *tally
+        } else if again().is_ok_and(|it| *it == *window.bytes) {
+            return Ok(());
         } else {
-            let written = encoder.write(value).map(|it| it.bytes);
-            if written.as_ref().is_ok_and(|it| *it == *window.bytes) {
-                return Ok(());
-            }
             self.has_other_bytes = true;
-            (Tally::of(&window.bytes), written.map(|it| Tally::of(&it)))
+            let mut tally = Tally::new(self.untagged.get_mut().clone());
+            tally.feed(&window.bytes);
+            tally
         };
-        if !read.has_marks {
-            if again.ok().is_none_or(|again| read.has_lost_string(&again)) {
+        tally.turn();
+        let encoder = Encoder::new(layout).noting_skips(tally.has_marks);
+        let written = encoder.streaming(&mut tally).write(value).map(drop);
+        if !tally.has_marks {
+            self.has_excused = tally.paths.iter().any(|it| it.change.is_rounded());
+            if written.is_err() || self.has_excused || tally.has_lost_string() {
                 dropping::note_loss();
             }
             return Ok(());
         }
-        let again = again?;
-        let mut ignored = self.ignored.get_mut().iter().map(Vec::as_slice);
-        match ignored.find(|it| !read.has_again(&again, it)).or_else(|| read.lost_field(&again)) {
-            Some(name) => Err(UnknownField(String::from_utf8_lossy(name).into()).into()),
-            None => Ok(()),
-        }
+        written?;
+        let is_choosy = |name: &[u8], end: usize| {
+            let Ok(mut bytes) = again() else { return false };
+            let found = bytes.get_mut(end.saturating_sub(name.len())..end);
+            let Some(found) = found.filter(|it| **it == *name) else { return false };
+            found.fill(1);
+            Input::of(&bytes).decode_unchecked::<T>(levels).is_err()
+        };
+        let audit = Audit { tally: &tally, ignored: self.ignored.get_mut(), is_choosy: &is_choosy };
+        self.has_excused = audit.run()?;
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@ mod compare;
 mod decode;
 mod encode;
 mod input;
+mod loss;
 mod state;
 mod tally;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use self::{
     compare::compare,
     encode::{Encoder, Layout},
     input::{Input, LEVELS_MAX},
+    token::Kind,
 };
 #[cfg(doc)]
 use super::dropping;
@@ -40,7 +42,8 @@ const VALUE_DEPTH_MAX: usize = 2048;
 /// The number of arrays and maps at which release 0.3.0 gives up. It does not count variants.
 const RELEASED_NESTING: usize = 1024;
 
-const CHANGED: &str = "a field reads back with another value: read it under its written name";
+const CHANGED: &str = "a field reads back with another value: read it under its written name, \
+                       and give an untagged enum a tag";
 
 /// The [`Codec`] of serde's types.
 ///
@@ -66,16 +69,16 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
         if !encoder.has_fields {
             return Ok(encoder.bytes);
         }
-        with_readable_names(value, encoder.bytes, LEVELS_MAX)
+        with_readable_names(value, encoder.bytes, LEVELS_MAX, &mut Vec::new())
     }
 
     fn encode_for_log(value: &T, is_for_earlier: bool) -> Result<Encoded, BoxError> {
         if is_for_earlier {
             return as_earlier_releases(value);
         }
-        let Encoder { bytes, names, has_extension, .. } =
+        let Encoder { bytes, mut names, has_extension, .. } =
             Encoder::new(Layout::Marked).collecting_names().write(value)?;
-        let bytes = with_readable_names(value, bytes, RELEASED_NESTING)?;
+        let bytes = with_readable_names(value, bytes, RELEASED_NESTING, &mut names)?;
         Ok(Encoded { bytes, names, has_extension, version: Some(0) })
     }
 
@@ -86,15 +89,27 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
 
 /// Returns the `bytes` of `value` once they have been decoded. A type that writes a field under
 /// another name than it reads, as with `rename_all(serialize)`, gets the name that it reads.
+/// The kind of an untagged enum's value stands for its variant, and is added to `names`.
 fn with_readable_names<T: Serialize + DeserializeOwned>(
     value: &T,
     bytes: Vec<u8>,
     levels: usize,
+    names: &mut Vec<u64>,
 ) -> Result<Vec<u8>, BoxError> {
     let mut input = Input::of(&bytes);
     let decoded = input.decode::<T>(levels);
+    for at in input.untagged.take() {
+        let kind = Kind::of(bytes.split_at(at).1) as u64;
+        if !names.contains(&kind) {
+            names.push(kind);
+        }
+    }
     if !input.has_unknown.get() {
         let decoded = decoded?;
+        let reread = || Input::of(&bytes).decode(levels).ok();
+        if input.has_excused && compare(value, &decoded, reread).is_err() {
+            return Err(CHANGED.into());
+        }
         if input.has_other_bytes && misses_a_name(value, &decoded) {
             return Err(CHANGED.into());
         }

@@ -1,172 +1,241 @@
-//! Finds the fields that a type has dropped where the decoder cannot see it.
+//! Counts the values of an input, and those of the decoded value when it is written again.
 //!
 //! Serde reads flattened fields, and tagged and untagged enums, into a buffer of its own, and
-//! discards unknown fields from there. So the decoded value is written again, and the values of
-//! each name are counted in both streams. The counts depend on no order of fields or entries.
+//! discards unknown fields from there. Both streams are counted by path, which is the names of the
+//! fields around a value. So the counts depend on no order of fields, items or entries.
 
 use std::{
     collections::BTreeMap,
     io::{self, Write},
 };
 
-use super::token::{self, Token};
+use super::token::{self, Kind, Token};
 use crate::machine::dropping;
 
 /// The number of counters for the strings of bytes that have no marks.
 const STRING_COUNTERS: usize = 1 << 10;
-/// So many bytes of a token are hashed.
-const HASHED_BYTES: usize = 64;
+/// The most names of a path. Deeper fields are counted side by side, or a tree would have as many
+/// paths as nodes.
+const PATH_NAMES: usize = 10;
+pub(super) const ROOT: usize = 0;
+/// The path of all that is inside of a listed field.
+const LISTED: usize = 1;
 
-/// The number of a name's values that are not empty, and the sum of their first tokens' hashes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Values {
-    count: i64,
-    sum: u64,
+/// What the second stream has at a path, less what the input has.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Change {
+    /// The occurrences of the path's last name, and those at which it is not nil.
+    pub(super) names: i64,
+    pub(super) not_nil: i64,
+    /// The values that are not empty, apart from what their fields hold.
+    pub(super) filled: i64,
+    /// How often the type has skipped the field, and so knows it.
+    pub(super) skipped: i64,
+    pub(super) integers: i64,
+    pub(super) floats: i64,
+    /// The sum of the hashes of the values that have no parts and are not empty.
+    pub(super) sum: u64,
 }
 
-impl Values {
-    fn plus(self, other: Self) -> Self {
-        Self { count: self.count + other.count, sum: self.sum.wrapping_add(other.sum) }
+impl Change {
+    /// Whether an integer has come back as a float of another value.
+    pub(super) fn is_rounded(self) -> bool {
+        self.integers < 0 && self.floats > 0 && self.sum != 0
     }
 
-    fn negated(self) -> Self {
-        Self { count: -self.count, sum: self.sum.wrapping_neg() }
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            names: self.names + other.names,
+            not_nil: self.not_nil + other.not_nil,
+            filled: self.filled + other.filled,
+            skipped: self.skipped + other.skipped,
+            integers: self.integers + other.integers,
+            floats: self.floats + other.floats,
+            sum: self.sum.wrapping_add(other.sum),
+        }
     }
 }
 
-/// The tokens that the next one follows.
-#[derive(Clone, Copy)]
-enum After {
-    Other,
-    Field {
-        is_set: bool,
-    },
-    /// A field and the header of a map, which has this hash. A struct counts by its own fields.
-    Header(u64),
-    /// The name of a listed field, and all but this many tokens of its value.
-    Listed(usize),
+/// A field or a unit variant, at one path.
+#[derive(Default)]
+pub(super) struct Path {
+    pub(super) change: Change,
+    pub(super) inner: BTreeMap<Box<[u8]>, usize>,
+    pub(super) is_variant: bool,
+    /// Whether its value is an untagged enum, whose fields tell its variant.
+    pub(super) is_untagged: bool,
+    /// The offset at which its name first ends in the second stream.
+    pub(super) end: Option<usize>,
+    parent: usize,
+    names: usize,
 }
 
-/// The counts of one stream.
+/// An array or a map whose parts are being counted.
+struct Open {
+    path: usize,
+    /// The keys and values that are still to come.
+    left: usize,
+    is_map: bool,
+    has_entry: bool,
+    /// The path of the field whose value is next, and whether that counts even if it is empty.
+    field: Option<(usize, bool)>,
+}
+
+/// The counts of the two streams.
 pub(super) struct Tally {
-    fields: BTreeMap<Vec<u8>, Values>,
-    strings: Vec<u64>,
-    /// Whether the stream has the mark of a field, which no earlier release wrote.
+    pub(super) paths: Vec<Path>,
+    strings: Vec<i64>,
+    /// Whether the input has a mark, which no earlier release wrote.
     pub(super) has_marks: bool,
-    after: After,
-    /// The name of the last field.
-    name: Vec<u8>,
+    /// The ascending offsets of the input's untagged enums.
+    untagged: Vec<usize>,
+    /// It is -1 during the input, and 1 during the second stream.
+    sign: i64,
+    open: Vec<Open>,
+    offset: usize,
     /// The bytes of an incomplete token.
     rest: Vec<u8>,
 }
 
 impl Tally {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(untagged: Vec<usize>) -> Self {
         Self {
-            fields: BTreeMap::new(),
+            paths: vec![Path::default(), Path::default()],
             strings: vec![0; STRING_COUNTERS],
             has_marks: false,
-            after: After::Other,
-            name: Vec::new(),
+            untagged,
+            sign: -1,
+            open: Vec::new(),
+            offset: 0,
             rest: Vec::new(),
         }
     }
 
-    pub(super) fn of(bytes: &[u8]) -> Self {
-        let mut tally = Self::new();
-        tally.take_tokens(bytes);
-        tally
+    /// Ends the input, and begins the second stream.
+    pub(super) fn turn(&mut self) {
+        self.sign = 1;
+        self.offset = 0;
+        self.untagged.clear();
+        self.open.clear();
+        self.rest.clear();
     }
 
     /// Counts the next bytes of the stream.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
-        let mut rest = std::mem::take(&mut self.rest);
-        rest.extend_from_slice(bytes);
-        let taken = self.take_tokens(&rest);
-        rest.drain(..taken);
-        self.rest = rest;
-    }
-
-    fn take_tokens(&mut self, bytes: &[u8]) -> usize {
-        let mut rest = bytes;
+        let mut all = std::mem::take(&mut self.rest);
+        all.extend_from_slice(bytes);
+        let mut rest = all.as_slice();
         while let Ok((token, length)) = token::next(rest) {
             let (whole, later) = rest.split_at(length);
-            self.take(token, whole);
+            match token::skipped(whole).filter(|_| self.sign > 0) {
+                Some((depth, name)) => self.skip(depth, name),
+                None => self.take(token, whole),
+            }
             rest = later;
         }
-        bytes.len() - rest.len()
+        let taken = all.len() - rest.len();
+        all.drain(..taken);
+        self.rest = all;
+    }
+
+    fn update(&mut self, path: usize, update: impl FnOnce(&mut Path)) {
+        if let Some(path) = self.paths.get_mut(path) {
+            update(path);
+        }
+    }
+
+    /// The path of `name` inside of `outer`.
+    fn path(&mut self, outer: usize, name: &[u8]) -> usize {
+        if outer == LISTED || dropping::is_listed(name) {
+            return LISTED;
+        }
+        let deepest = self.paths.get(outer).filter(|it| it.names >= PATH_NAMES);
+        let parent = deepest.map_or(outer, |it| it.parent);
+        let new = self.paths.len();
+        let Some(Path { inner, names, .. }) = self.paths.get_mut(parent) else { return LISTED };
+        if let Some(known) = inner.get(name) {
+            return *known;
+        }
+        inner.insert(name.into(), new);
+        let names = *names + 1;
+        self.paths.push(Path { parent, names, ..Path::default() });
+        new
+    }
+
+    fn skip(&mut self, depth: usize, name: &[u8]) {
+        self.open.truncate(depth);
+        let path = self.path(self.open.last().map_or(ROOT, |it| it.path), name);
+        self.update(path, |it| it.change.skipped += 1);
+    }
+
+    /// Counts the name that was just read, and returns its path.
+    fn name(&mut self, outer: usize, name: &[u8], is_variant: bool) -> usize {
+        let Self { sign, offset, .. } = *self;
+        self.has_marks |= sign < 0;
+        let path = self.path(outer, name);
+        self.update(path, |it| {
+            it.change.names += sign;
+            it.is_variant |= is_variant;
+            it.end = it.end.or((sign > 0).then_some(offset));
+        });
+        path
     }
 
     fn take(&mut self, token: Token<'_>, bytes: &[u8]) {
-        let hash = |bytes: &[u8]| {
-            let first = bytes.get(..HASHED_BYTES).unwrap_or(bytes);
-            token::mix(token::hash(first), bytes.len() as u64)
-        };
-        if let Token::Text(name) | Token::Field { name, .. } = token
-            && let Some(counter) =
-                self.strings.get_mut((hash(name) >> 48) as usize % STRING_COUNTERS)
+        let sign = self.sign;
+        let is_untagged = self.untagged.binary_search(&self.offset).is_ok();
+        self.offset += bytes.len();
+        let hash = token::value_hash(token, bytes);
+        if matches!(token, Token::Text(_) | Token::Field { .. })
+            && let Some(counter) = self.strings.get_mut((hash >> 48) as usize % STRING_COUNTERS)
         {
-            *counter += 1;
+            *counter += sign;
         }
-        self.after = match (self.after, token) {
-            (After::Listed(left), Token::Array(length @ 1..)) => After::Listed(left - 1 + length),
-            (After::Listed(left), Token::Map(length @ 1..)) => After::Listed(left - 1 + 2 * length),
-            (After::Listed(left @ 2..), _) => After::Listed(left - 1),
-            (After::Listed(_), _) => After::Other,
-            (_, Token::Field { name, is_set }) => {
-                self.has_marks = true;
-                name.clone_into(&mut self.name);
-                if dropping::is_listed(name) { After::Listed(1) } else { After::Field { is_set } }
+        while self.open.pop_if(|it| it.left == 0).is_some() {}
+        let mut path = ROOT;
+        let mut field = None;
+        if let Some(open) = self.open.last_mut() {
+            let is_key = open.is_map && open.left.is_multiple_of(2);
+            open.left -= 1;
+            field = open.field.take();
+            path = field.map_or(open.path, |(path, _)| path);
+            if is_key && let Token::Field { name, is_set } = token {
+                let own = self.name(path, name, token::is_variant(bytes));
+                if let Some(open) = self.open.last_mut() {
+                    open.field = Some((own, is_set));
+                }
+                return;
+            } else if is_key && !std::mem::replace(&mut open.has_entry, true) {
+                self.update(path, |it| it.change.filled += sign);
             }
-            (After::Field { is_set: false }, Token::Map(1..)) => After::Header(hash(bytes)),
-            (After::Field { is_set: false }, _) if token.is_empty() => After::Other,
-            (After::Field { .. }, _) => self.count(hash(bytes)),
-            (After::Header(hash), _) => self.count(hash),
-            (After::Other, _) => After::Other,
-        };
-    }
-
-    fn count(&mut self, sum: u64) -> After {
-        let one = Values { count: 1, sum };
-        match self.fields.get_mut(&self.name) {
-            Some(values) => *values = values.plus(one),
-            None => _ = self.fields.insert(self.name.clone(), one),
         }
-        After::Other
-    }
-
-    fn values(&self, name: &[u8]) -> Values {
-        self.fields.get(name).copied().unwrap_or_default()
-    }
-
-    /// Whether `name` has values, and the same ones in `again`. A type may write a field that it
-    /// does not read, such as the tag of a struct.
-    pub(super) fn has_again(&self, again: &Self, name: &[u8]) -> bool {
-        self.values(name).count > 0 && self.values(name) == again.values(name)
-    }
-
-    /// A name that has fewer values in `again`, unless another name has gained just those, as the
-    /// field with an `alias` does.
-    pub(super) fn lost_field(&self, again: &Self) -> Option<&[u8]> {
-        let change = |name: &[u8]| again.values(name).plus(self.values(name).negated());
-        let gains = again.fields.keys().map(|name| change(name)).filter(|it| it.count > 0);
-        let mut gains: Vec<_> = gains.collect();
-        let mut lost = self.fields.keys().filter(|name| change(name).count < 0);
-        let changes = lost.clone().map(|name| change(name)).chain(gains.iter().copied());
-        if changes.fold(Values::default(), Values::plus) == Values::default() {
-            return None;
+        let kind = Kind::of(bytes);
+        self.update(path, |it| {
+            it.is_untagged |= is_untagged;
+            let change = &mut it.change;
+            if let Some((_, is_set)) = field {
+                change.not_nil += sign * i64::from(kind != Kind::Nil);
+                change.filled += sign * i64::from(is_set || !token.is_empty() && kind != Kind::Map);
+            }
+            change.integers += sign * i64::from(matches!(kind, Kind::Natural | Kind::Negative));
+            change.floats += sign * i64::from(kind == Kind::Float);
+            change.sum = change.sum.wrapping_add(hash.wrapping_mul(sign.cast_unsigned()));
+        });
+        let open = |left, is_map| Open { path, left, is_map, has_entry: false, field: None };
+        match token {
+            Token::Array(length) => self.open.push(open(length, false)),
+            Token::Map(length) => self.open.push(open(length.saturating_mul(2), true)),
+            Token::Field { name, .. } => {
+                let variant = self.name(path, name, true);
+                self.update(variant, |it| it.change.filled += sign);
+            }
+            Token::Text(_) | Token::Scalar { .. } => {}
         }
-        // A gain explains only one loss.
-        let mut is_renamed = |name: &[u8]| {
-            let gain = gains.iter().position(|it| *it == change(name).negated());
-            gain.map(|at| gains.swap_remove(at)).is_some()
-        };
-        lost.find(|name| !is_renamed(name)).map(Vec::as_slice)
     }
 
-    /// Whether some string is rarer in `again`. Without marks, any string may be a field's name.
-    pub(super) fn has_lost_string(&self, again: &Self) -> bool {
-        self.strings.iter().zip(&again.strings).any(|(before, after)| before > after)
+    /// Whether some string has become rarer. Without marks, any string may be a field's name.
+    pub(super) fn has_lost_string(&self) -> bool {
+        self.strings.iter().any(|change| *change < 0)
     }
 }
 

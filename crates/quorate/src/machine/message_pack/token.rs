@@ -3,7 +3,8 @@
 //! The name of a field has a wider length prefix than it needs. Every decoder reads it as a string,
 //! also that of release 0.6.0, and no earlier release wrote one. So the bytes themselves record
 //! that a value must not be dropped, and tell a struct from a map. A prefix that is wider by two
-//! steps says that the value counts even if it is zero or empty, as that of `Some(0)` does.
+//! steps says that the value counts even if it is zero or empty, as that of `Some(0)` does. The
+//! name of a unit variant and the tag of an enum have the widest prefix.
 
 /// A value without parts, or the header of an array or a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,4 +152,98 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
 
 pub(super) fn mix(hash: u64, part: u64) -> u64 {
     (hash.rotate_left(29) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// Writes the name of a unit variant, or a tag, with its mark.
+pub(super) fn write_variant(to: &mut Vec<u8>, name: &str) {
+    write_prefix(to, name.len(), 3);
+    to.extend_from_slice(name.as_bytes());
+}
+
+/// Whether the marked name at the start of `bytes` is that of a variant. From 32 bytes on, the
+/// name of a field has the same prefix.
+pub(super) fn is_variant(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xdb, 0, 0, 0, ..32, ..])
+}
+
+/// The type of the extension that tells a tally of a skipped field. It is never stored.
+const SKIPPED: u8 = 0x52;
+
+/// Writes that the struct at `depth` has skipped the field `name`.
+pub(super) fn write_skipped(to: &mut Vec<u8>, depth: usize, name: &str) {
+    let [.., a, b, c, d] = (name.len() + 2).to_be_bytes();
+    let [.., high, low] = depth.to_be_bytes();
+    to.extend_from_slice(&[0xc9, a, b, c, d, SKIPPED, high, low]);
+    to.extend_from_slice(name.as_bytes());
+}
+
+/// The depth and the name, if [`write_skipped`] wrote `token`.
+pub(super) fn skipped(token: &[u8]) -> Option<(usize, &[u8])> {
+    let [0xc9, 0, 0, _, _, SKIPPED, high, low, name @ ..] = token else { return None };
+    Some((u16::from_be_bytes([*high, *low]).into(), name))
+}
+
+/// The kinds of values that an untagged enum can tell apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Nil,
+    Bool,
+    Natural,
+    Negative,
+    Float,
+    Text,
+    Array,
+    Map,
+    Other,
+}
+
+impl Kind {
+    /// The kind of the first value of `bytes`.
+    pub(super) fn of(bytes: &[u8]) -> Self {
+        match bytes.first() {
+            Some(0xc0) => Self::Nil,
+            Some(0xc2 | 0xc3) => Self::Bool,
+            Some(..0x80 | 0xcc..=0xcf) => Self::Natural,
+            Some(0xd0..=0xd3 | 0xe0..) => Self::Negative,
+            Some(0xca | 0xcb) => Self::Float,
+            Some(0xa0..0xc0 | 0xd9..=0xdb) => Self::Text,
+            Some(0x90..0xa0 | 0xdc | 0xdd) => Self::Array,
+            Some(0x80..0x90 | 0xde | 0xdf) => Self::Map,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The hash of a token that has these `bytes`, or 0 if it is empty or has parts. A number has the
+/// same hash in every form that holds it exactly.
+#[allow(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    reason = "the casts find out whether precision is lost"
+)]
+pub(super) fn value_hash(token: Token<'_>, bytes: &[u8]) -> u64 {
+    let whole = |bytes: &[u8]| {
+        let (words, rest) = bytes.as_chunks();
+        words.iter().fold(hash(rest), |hash, word| mix(hash, u64::from_le_bytes(*word)))
+    };
+    let integer = |number: i128| {
+        let float = number as f64;
+        if float as i128 == number { float.to_bits() } else { whole(bytes) }
+    };
+    let digits = |first: i128, rest: &[u8]| {
+        integer(rest.iter().fold(first, |number, digit| (number << 8) | i128::from(*digit)))
+    };
+    let hash = match (token, bytes) {
+        _ if token.is_empty() => return 0,
+        (Token::Array(_) | Token::Map(_), _) => return 0,
+        (Token::Text(text) | Token::Field { name: text, .. }, _) => whole(text),
+        (_, [only @ (..0x80 | 0xe0..)]) => integer(only.cast_signed().into()),
+        (_, [0xcc..=0xcf, rest @ ..]) => digits(0, rest),
+        (_, [0xd0..=0xd3, first, rest @ ..]) => digits(first.cast_signed().into(), rest),
+        (_, [0xca, a, b, c, d]) => f64::from(f32::from_be_bytes([*a, *b, *c, *d])).to_bits(),
+        (_, [0xcb, rest @ ..]) => rest.try_into().map_or(0, u64::from_be_bytes),
+        _ => !whole(bytes),
+    };
+    // Without these rounds, the sums of different numbers would often be the same.
+    (0..3).fold(hash, |hash, _| mix(hash, hash >> 17))
 }

@@ -21,6 +21,7 @@ const NAMES: [&str; 8] =
     ["a", "b", "c", "d", "e", "f", "g", "a_name_of_more_than_thirty_two_bytes"];
 /// The name that the programs list as dropped.
 const LISTED: &str = "g";
+const DEFAULT: [u8; 1] = [9];
 
 #[derive(Clone, Copy, Debug)]
 struct Field {
@@ -29,6 +30,8 @@ struct Field {
     name: &'static str,
     alias: Option<&'static str>,
     skips_none: bool,
+    /// Whether it gets [`DEFAULT`] if the input lacks it.
+    has_default: bool,
 }
 
 thread_local! {
@@ -69,9 +72,11 @@ impl<'de> Visitor<'de> for Record {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut from: A) -> Result<Self, A::Error> {
         let fields = RELEASE.with_borrow(|it| it.0.clone());
+        self.0.extend(fields.iter().filter(|it| it.has_default).map(|it| (it.id, DEFAULT.into())));
         while let Some(name) = from.next_key::<String>()? {
             match fields.iter().find(|it| it.name == name || it.alias == Some(&name)) {
                 Some(it) => {
+                    self.0.remove(&it.id);
                     self.0.extend(from.next_value::<Option<_>>()?.map(|value| (it.id, value)));
                 }
                 None => _ = from.next_value::<IgnoredAny>()?,
@@ -155,9 +160,11 @@ fn releases(random: &mut SplitMix64) -> [Vec<Field>; 2] {
         drawn += 1;
         names.retain(|name| drawn <= 4 || *name != LISTED);
         let name = names.swap_remove(random.below(names.len() as u64).try_into().unwrap());
-        Field { id, name, alias: None, skips_none: random.one_in(2) }
+        let skips_none = random.one_in(2);
+        let has_default = !skips_none && name != LISTED && random.one_in(2);
+        Field { id, name, alias: None, skips_none, has_default }
     };
-    let earlier: Vec<_> = (0..4).map(|id| new(random, id)).collect();
+    let mut earlier: Vec<_> = (0..4).map(|id| new(random, id)).collect();
     let mut later = earlier.clone();
     for id in (4..).take(random.one_of([1, 2, 3])) {
         let at = random.below(later.len() as u64).try_into().unwrap();
@@ -175,6 +182,12 @@ fn releases(random: &mut SplitMix64) -> [Vec<Field>; 2] {
             _ => _ = later.remove(at),
         }
     }
+    // In serde's buffer, an empty value under an alias looks like one that a default replaced.
+    if later.iter().any(|it| it.alias.is_some()) {
+        for field in earlier.iter_mut().chain(&mut later) {
+            field.has_default = false;
+        }
+    }
     [earlier, later]
 }
 
@@ -190,9 +203,16 @@ fn check(random: &mut SplitMix64, writer: &[Field], reader: &[Field], seed: u64)
     let command = MessagePack::encode(&state).unwrap();
     let snapshot = snapshot_bytes(state.snapshot().unwrap()).unwrap();
 
-    let is_read = |name| reader.iter().any(|it| it.name == name || it.alias == Some(name));
-    let unread = writer.iter().filter(|it| !is_read(it.name));
-    let lost: Vec<_> = unread.filter(|it| record.0.remove(&it.id).is_some()).collect();
+    let reads = |field: &Field, name| field.name == name || field.alias == Some(name);
+    let written = writer.iter().filter(|it| !it.skips_none || record.0.contains_key(&it.id));
+    let written: Vec<_> = written.collect();
+    let is_missing = |field: &Field| !written.iter().any(|it| reads(field, it.name));
+    let filled: Vec<_> = reader.iter().filter(|it| it.has_default && is_missing(it)).collect();
+    let unread = written.iter().filter(|it| !reader.iter().any(|field| reads(field, it.name)));
+    // A `None` counts too if a default may have taken its place.
+    let lost = unread.filter(|it| record.0.remove(&it.id).is_some() || !filled.is_empty());
+    let lost: Vec<_> = lost.collect();
+    record.0.extend(filled.iter().map(|it| (it.id, DEFAULT.into())));
     let context = format!("seed {seed}: {state:?} from {writer:?} to {reader:?}");
     let right = shape(record);
     enter(reader);
@@ -213,5 +233,5 @@ fn pair_of_releases_keeps_every_value_or_fails() {
         failures += u64::from(check(random, &earlier, &later, seed));
         failures += u64::from(check(random, &later, &earlier, seed));
     }
-    assert!((seeds / 4..seeds * 3 / 2).contains(&failures), "{failures} have failed");
+    assert!((seeds / 4..seeds * 7 / 4).contains(&failures), "{failures} have failed");
 }

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::machine::{TooDeep, dropping};
 
+mod releases;
+
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Newtype(Option<()>);
 
@@ -306,7 +308,7 @@ fn marked_form_matches_its_fixture() {
         kept: 1,
         added: (Flat { inner: More { kept: 0, added: Some(0) } }, json!({"a": 1})),
     };
-    let fixture = include_bytes!("../../../testdata/marked-fields");
+    let fixture = include_bytes!("../../../../testdata/marked-fields");
     assert_eq!(MessagePack::encode(&value).unwrap(), fixture);
     assert!(decode::<Fewer>(fixture).unwrap_err().to_string().contains("`added`"));
 }
@@ -318,7 +320,7 @@ fn readable_form_is_read_from_its_fixture_and_is_refused_by_earlier_releases() {
         address: IpAddr,
         flag: Option<()>,
     }
-    let fixture = include_bytes!("../../../testdata/readable-state");
+    let fixture = include_bytes!("../../../../testdata/readable-state");
     let state = Host { address: [10, 0, 0, 1].into(), flag: Some(()) };
     let mut bytes = to_vec(&state, Layout::Readable).unwrap();
     assert_eq!(decode::<Host>(&bytes).unwrap(), state);
