@@ -6,7 +6,8 @@
 //! member is healthy if it answers, follows this leader, and durably holds everything that was
 //! committed when the check began. Members that lag are asked again at each tick, for one election
 //! timeout (Raft thesis 4.2.1). A member whose disk hangs answers too, so for a change of members
-//! the leader appends an entry without effect, which a healthy member must have stored.
+//! other than a promotion the leader appends an entry without effect, which a healthy member must
+//! have stored.
 //!
 //! A member that fails between its answer and the commit of the change is not noticed.
 
@@ -59,7 +60,8 @@ pub(crate) fn begin(
     let began = shared.host.clock.now();
     let done = Box::new(done);
     let id = shared.calls.next_id();
-    let probes = !requirement.voters.is_empty();
+    // A waiting learner is checked again and again, which must not fill the log.
+    let probes = !requirement.voters.is_empty() && requirement.candidate.is_none();
     let probe = if probes { seen.last.index.next() } else { Index(0) };
     checks.insert(id, Check { requirement, term, commit, applied, probe, began, healthy, done });
     drop(checks);
