@@ -41,6 +41,14 @@ impl Call {
         matches!(self, Self::Renew { .. })
     }
 
+    /// Whether a client takes the answer for the cluster's.
+    pub(crate) fn is_for_client(&self) -> bool {
+        matches!(
+            self,
+            Self::Renew { .. } | Self::TimeToLive { .. } | Self::Members(_) | Self::Consult(_)
+        )
+    }
+
     pub(crate) fn list_bytes(&self) -> usize {
         match self {
             Self::Renew { ids } => size_of_val(&**ids),

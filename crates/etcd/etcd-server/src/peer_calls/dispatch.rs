@@ -192,10 +192,14 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
     }
     let server = Arc::clone(shared);
     let is_frequent = call.is_frequent();
-    call.serve(shared, move |answer| {
+    let reply = move |answer: Answer| {
         // If the reply is lost, the caller retries.
         send(&server, from, PeerMessage::ServiceReply { id, body: answer.encode() }, is_frequent);
-    });
+    };
+    if call.is_for_client() && !shared.old_copy.may_lead(from) {
+        return reply(Answer::TryAgain);
+    }
+    call.serve(shared, reply);
 }
 
 /// Takes a peer's answer.

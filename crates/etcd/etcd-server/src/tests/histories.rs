@@ -1,11 +1,17 @@
 //! A seeded model of a restore from volume snapshots, after which the members boot in any order.
 //!
-//! Some members are put back once, each to a snapshot of its own time. The oracle does not know how
-//! they tell the two histories apart. It only knows the keys that each state holds, in their order.
+//! Some members are put back once, each to a snapshot of its own time, and some are replaced
+//! afterwards. The oracle does not know how they tell the two histories apart. It only knows the
+//! keys that each state holds, in their order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    task::{Context, Poll, Waker},
+};
 
 use bytes::Bytes;
+use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_kv::Command;
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -38,7 +44,7 @@ struct Run {
     held: Vec<Vec<Bytes>>,
     /// The keys that must be served in the end.
     promised: BTreeSet<Bytes>,
-    /// The members that have given way. Nobody replaces them.
+    /// The members that have given way or were removed.
     ended: BTreeSet<usize>,
     writes: usize,
 }
@@ -127,6 +133,50 @@ impl Run {
         }
         self.story.push(format!("{leader:?} acknowledges {keys:?}"));
         keys
+    }
+
+    /// Asks the leader for a change, and returns whether it was made.
+    fn change(&mut self, change: MembersChange) -> bool {
+        let Some(leader) = self.leader() else { return false };
+        let handle = self.cluster.handle(leader);
+        let mut outcome = pin!(handle.change_members(change));
+        for _ in 0..SERVES_MS {
+            if let Poll::Ready(it) = outcome.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            {
+                return it.is_ok();
+            }
+            self.step();
+        }
+        false
+    }
+
+    /// Has a new member take the place of `member`, and lead.
+    fn replace(&mut self, member: usize) {
+        let new = self.size;
+        let peer_urls = vec![format!("http://m{new}:2380")];
+        if !self.change(MembersChange::Add { peer_urls, is_learner: true, is_witness: false }) {
+            return;
+        }
+        let Some(leader) = self.leader() else { return };
+        self.story.push(format!("{new} joins, to replace {member}"));
+        self.cluster.join(leader);
+        self.size += 1;
+        self.held.push(Vec::new());
+        let [old_id, new_id] = [member, new].map(|it| self.cluster.handle(it).membership().me);
+        self.pass_until(SERVES_MS, |it| it.cluster.handle(new).serves());
+        let is_promoted = self.change(MembersChange::Promote(new_id.0));
+        if is_promoted && let Some(leader) = self.leader() {
+            self.cluster.handle(leader).0.replica.transfer_leader(new_id);
+            self.pass_until(1_000, |it| it.leader() == Some(new));
+        }
+        if is_promoted && self.change(MembersChange::Remove(old_id.0)) {
+            self.story.push(format!("{member} is removed"));
+            self.ended.insert(member);
+            self.cluster.cut.insert(member);
+        }
+        let keys = self.write(12, SERVES_MS);
+        self.promised.extend(keys);
+        self.pass(NOTICED_MS);
     }
 
     /// The keys that a member has applied, in the order of their revisions.
@@ -220,6 +270,11 @@ impl Run {
                 let ms = self.random.one_of([0, 450, 2_500]);
                 self.pass(ms);
                 has_had_leader |= self.leader().is_some();
+                if meeting == 0 && self.random.one_in(2) {
+                    for member in &restored & &(&members - &self.ended) {
+                        self.replace(member);
+                    }
+                }
             }
             self.check()?;
         }
@@ -276,7 +331,8 @@ fn restored_members_mix_no_histories_and_serve_once_all_run() {
 #[cfg(feature = "mutants")]
 #[test]
 fn model_finds_a_member_that_overlooks_another_history() {
-    for bug in [quorate_host::Bug::EarlierStartsIgnored, quorate_host::Bug::ThirdMembersIgnored] {
+    use quorate_host::Bug::{EarlierStartsIgnored, ThirdMembersIgnored, UnmetMembersIgnored};
+    for bug in [EarlierStartsIgnored, ThirdMembersIgnored, UnmetMembersIgnored] {
         let mut config = ServerConfig::default();
         config.breaks.bug = Some(quorate_etcd_member::Bug::Host(bug));
         assert!((9..100).any(|seed| run(&config, seed).is_err()), "{bug:?}");

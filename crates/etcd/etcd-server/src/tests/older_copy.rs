@@ -226,6 +226,29 @@ fn only_voter_yields_to_its_learner_only_if_that_was_promoted_since() {
 }
 
 #[test]
+fn copy_of_the_only_voter_answers_no_call_that_a_follower_passes_on() {
+    let mut cluster = Cluster::new(1, &ServerConfig::default());
+    cluster.leader();
+    let peer_urls = vec!["http://m1:2380".to_owned()];
+    let first = cluster.handle(0);
+    let change = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
+    cluster.wait(first.change_members_for(None, change)).unwrap();
+    let copy = cluster.copy_disk(0);
+    let second = cluster.join(0);
+    let follower = cluster.handle(second);
+    cluster.run_until(|_| follower.serves());
+    cluster.wait(follower.lease_time_to_live(1)).unwrap();
+    cluster.pass_ms(4_500);
+    cluster.cut.insert(second);
+    cluster.put_back(0, copy);
+    cluster.run_until(|it| it.handle(0).serves());
+    cluster.shake_hands();
+    cluster.cut.clear();
+    assert_eq!(follower.status().leader, Some(first.membership().me.0));
+    assert!(cluster.wait(follower.lease_time_to_live(1)).is_err());
+}
+
+#[test]
 fn snapshots_of_different_times_serve_the_newest_data_once_all_voters_run() {
     let mut cluster = with_two_old_snapshots();
     cluster.cut = [1].into();

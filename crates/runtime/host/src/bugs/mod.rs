@@ -59,4 +59,6 @@ pub enum Bug {
     EarlierStartsIgnored,
     /// Two members do not compare what they know of a third. Ours.
     ThirdMembersIgnored,
+    /// A member learns nothing of the members that it has never met. Ours.
+    UnmetMembersIgnored,
 }

@@ -136,10 +136,6 @@ impl World {
         let now = self.now;
         let Some(one) = self.members.get_mut(to) else { return Ok(()) };
         let Some(running) = &one.running else { return Ok(()) };
-        // A follower may still take it for the leader, and pass a client's call on.
-        if one.is_hidden && matches!(message, PeerMessage::ServiceRequest { id: 1.., .. }) {
-            return Ok(());
-        }
         one.tell_time(now);
         let is_raft = matches!(message, PeerMessage::Raft { .. });
         let calls = one.disk.counts();

@@ -155,6 +155,8 @@ impl PeerComparison {
                     })
                 })
             }
+            // Without a leader, this member's entries may be of a history that the others have left.
+            SymptomKind::Lagging if cluster.leader.is_none() && id != cluster.me => None,
             SymptomKind::Lagging => member.vitals.as_ref().map(|vitals| {
                 let due = self.commits.get(LAG_TICKS).copied().unwrap_or(0);
                 let is_alone = !is_overloaded(cluster) && !member.awaits_vote;
@@ -236,6 +238,15 @@ mod tests {
         assert_eq!(after(&[(&one, 8), (&healthy, 7)]), [(SymptomKind::SlowDisk, 2)]);
         assert_eq!(after(&[(&one, 10), (&healthy, 8)]), []);
         assert_eq!(after(&[(&two, 20)]), []);
+    }
+
+    #[test]
+    fn member_without_a_leader_calls_no_peer_behind() {
+        let mut cluster = ObservedCluster::healthy(3);
+        cluster.vitals_mut(1).commit = u64::MAX;
+        assert_eq!(after(&[(&cluster, 20)]).len(), 3);
+        cluster.leader = None;
+        assert_eq!(after(&[(&cluster, 20)]), [(SymptomKind::Lagging, 1)]);
     }
 
     #[test]

@@ -33,6 +33,17 @@ impl OldCopyGuard {
         }
     }
 
+    /// Whether this member may answer `peer` as the leader. An old copy that is its only voter leads
+    /// at once, and a follower may still take it for the process that it was. So the peer must have
+    /// shown that it is of the same history, and is asked for that otherwise.
+    pub fn may_lead(&self, peer: NodeId) -> bool {
+        if self.takes_statements(peer) && !self.state().record.lock().runs.contains_key(&peer) {
+            self.greet(peer);
+            return false;
+        }
+        !self.state().gate.lock().ignores(peer)
+    }
+
     /// Whether the guard is on, and the peer's last handshake was not that of a release which would
     /// log each statement as an unknown call.
     pub(super) fn takes_statements(&self, peer: NodeId) -> bool {
@@ -175,6 +186,8 @@ impl OldCopyGuard {
             standing.as_ref().filter(|_| shares_leader && !self.distrusts_peers())
         {
             record.learn(&standing.others);
+            is_write_due |=
+                !self.0.makes(Bug::UnmetMembersIgnored) && record.learn_unmet(&standing.others);
         }
         drop(record);
         self.note_peer(program, sender, standing.is_none(), is_parted);

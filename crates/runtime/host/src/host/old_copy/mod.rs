@@ -362,7 +362,7 @@ impl OldCopyGuard {
         let record = state.record.lock();
         let has_news = record.has_unwritten || state.log_was_synced.load(Relaxed);
         let has_appended = state.has_appended.load(Relaxed);
-        // Another history may begin the same term, so the first step of a start or a term is urgent.
+        // Another history may begin the same term, so the first step of a start or term is urgent.
         let is_first = has_appended
             && !record.is_step_due
             && (record.shown.current().step == 0 || term.is_some_and(|_| term != record.step_term));
@@ -370,10 +370,13 @@ impl OldCopyGuard {
             return false;
         }
         drop(record);
-        let peers: BTreeSet<_> = self.0.admitted_peers().iter().map(|it| it.0).collect();
+        let mut peers: BTreeSet<_> = self.0.admitted_peers().iter().map(|it| it.0).collect();
         let is_watched = peers.iter().any(|peer| self.takes_statements(*peer));
         self.change_gate(|gate| gate.retain(&peers));
         state.dispute.lock().retain(&peers);
+        // A member that joined has not met one that is left behind.
+        peers.extend(self.0.replica(SYSTEM_GROUP).iter().flat_map(|it| it.members().members()));
+        peers.remove(&self.0.identity.me);
         let mut record = state.record.lock();
         record.stepped_at = now;
         record.is_step_due |=

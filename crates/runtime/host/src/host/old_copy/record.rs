@@ -47,6 +47,8 @@ pub(super) struct Record {
     pub(super) stepped_at: Mono,
     /// The peers' new starts, which are confirmed after the next write.
     new_starts: Starts,
+    /// The present peers, while the starts of no former member are needed.
+    only_peers: Option<BTreeSet<NodeId>>,
     /// The peers whose last start was on an old copy.
     pub(super) old_peers: BTreeSet<NodeId>,
 }
@@ -117,7 +119,9 @@ impl Record {
         self.old_peers.retain(|peer| peers.contains(peer));
         self.step_terms.retain(|peer, _| peers.contains(peer));
         let has_followed = |peer| term.is_some() && self.step_terms.get(peer) == Some(&term);
-        if peers.iter().all(has_followed) || self.shown.peers.len() > PEERS_KEPT {
+        let forgets = peers.iter().all(has_followed) || self.shown.peers.len() > PEERS_KEPT;
+        self.only_peers = forgets.then(|| peers.clone());
+        if forgets {
             self.shown.peers.retain(|peer, _| peers.contains(peer));
         }
     }
@@ -139,10 +143,28 @@ impl Record {
         }
     }
 
-    /// Forgets the starts of a peer whose history has ended without a trace in this directory.
+    /// Takes over what a member of the same history knows of members that this one has never met,
+    /// such as those that it has replaced. Returns whether there is something to write.
+    pub(super) fn learn_unmet(&mut self, others: &Starts) -> bool {
+        let count = self.new_starts.len();
+        for (member, theirs) in others {
+            if !self.shown.peers.contains_key(member)
+                && self.only_peers.as_ref().is_none_or(|it| it.contains(member))
+                && (1..=STARTS_KEPT).contains(&theirs.len())
+                && self.shown.peers.len() + self.new_starts.len() < PEERS_KEPT
+            {
+                self.new_starts.entry(*member).or_insert_with(|| theirs.clone());
+            }
+        }
+        self.new_starts.len() > count
+    }
+
+    /// Forgets the starts of a peer whose history has ended without a trace in this directory. The
+    /// empty list keeps them from being learnt again.
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.new_starts.remove(&peer);
-        self.has_unwritten |= self.shown.peers.remove(&peer).is_some();
+        let known = self.shown.peers.insert(peer, Vec::new());
+        self.has_unwritten |= known.is_some_and(|it| !it.is_empty());
     }
 
     pub(super) fn set_evidence(&mut self, evidence: String) {

@@ -72,9 +72,9 @@ impl OldCopyGuard {
         let has_advanced = record.shown.current() != before;
         drop(record);
         if has_advanced {
-            let admitted = self.0.admitted_peers().into_iter().map(|it| it.0);
-            peers.extend(admitted.filter(|peer| self.takes_statements(*peer)));
+            peers.extend(self.0.admitted_peers().into_iter().map(|it| it.0));
         }
+        peers.retain(|peer| self.takes_statements(*peer));
         (outcome, peers)
     }
 }

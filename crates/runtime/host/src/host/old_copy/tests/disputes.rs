@@ -1,5 +1,7 @@
 //! Whose word counts, and who keeps a vote.
 
+use std::collections::BTreeMap;
+
 use super::*;
 
 /// Starts a directory whose earlier run has left the logs with another mark than they have now.
@@ -126,6 +128,54 @@ fn starts_of_a_former_member_stay_until_each_peer_has_followed_the_leader() {
         record.retain(&peers, term);
         assert_eq!(record.shown.peers.contains_key(&former), stays);
     }
+}
+
+#[test]
+fn unmet_members_are_learnt_from_the_same_history_and_shown_once_they_are_stored() {
+    let vfs = MemoryVfs::new();
+    let one = Guarded::start(&vfs, 1);
+    let others: BTreeMap<_, _> = [(NodeId(3), starts(&[5, 6]))].into();
+    one.hear_process(starts(&[7]), &[], Standing { others: others.clone(), ..one.standing() });
+    assert_eq!(one.guard.statement(TWO, false).standing.unwrap().others, [].into());
+
+    let mut record = Record::default();
+    assert!(record.learn_unmet(&others) && !record.learn_unmet(&others));
+    assert_eq!(record.shown.peers, [].into());
+    let draft = record.draft();
+    assert_eq!(draft.content.peers, others);
+    record.finish(draft, true);
+    assert!(record.shown.peers == others && !record.learn_unmet(&others));
+}
+
+#[test]
+fn forgotten_starts_and_those_beyond_the_limits_are_not_learnt() {
+    let of = |member, starts| [(NodeId(member), starts)].into();
+    let mut record = Record::default();
+    record.forget(NodeId(3));
+    record.learn(&of(3, with_step(starts(&[5]))));
+    assert!(!record.learn_unmet(&of(3, starts(&[5]))) && record.shown.peers[&NodeId(3)].is_empty());
+    assert!(!record.learn_unmet(&of(4, Vec::new())));
+    assert!(!record.learn_unmet(&of(4, starts(&[5]).repeat(65))));
+    assert_eq!((10..100).filter(|it| record.learn_unmet(&of(*it, starts(&[5])))).count(), 63);
+
+    let mut record = Record::default();
+    record.shown.peers = of(TWO.0, starts(&[7]));
+    record.note_starts(TWO, &with_step(starts(&[7])), Some(Term(2)));
+    for (term, is_learnt) in [(2, false), (3, true)] {
+        record.retain(&[TWO].into(), Some(Term(term)));
+        assert_eq!(record.learn_unmet(&of(3, starts(&[5]))), is_learnt);
+    }
+}
+
+#[test]
+fn leader_answers_only_a_peer_that_has_shown_the_same_history() {
+    let one = Guarded::start(&MemoryVfs::new(), 1);
+    assert!(!one.guard.may_lead(TWO) && one.said().pop().unwrap().wants_reply);
+    one.hear_process(starts(&[7]), &[], one.standing());
+    assert!(one.guard.may_lead(TWO));
+    one.hear_process(starts(&[7]), &one.own_starts(&[1, 2]), one.standing());
+    assert!(!one.guard.may_lead(TWO));
+    assert!(Guarded::off(&MemoryVfs::new()).guard.may_lead(TWO));
 }
 
 #[test]
