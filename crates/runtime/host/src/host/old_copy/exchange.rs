@@ -128,9 +128,12 @@ impl OldCopyGuard {
             !shares_leader && !self.distrusts_peers() && !self.0.makes(Bug::ThirdMembersIgnored);
         let record = self.state().record.lock();
         let is_old = record.accuses(sender, starts);
+        // An outvoted member's entries were never committed, so they make no second history.
         let is_parted = standing.as_ref().is_some_and(|Standing { stance, .. }| {
             (is_old && stance.has_parted && !stance.is_old)
-                || (compares_others && record.is_apart_from(sender, statement))
+                || (compares_others
+                    && !stance.is_outvoted
+                    && record.is_apart_from(sender, statement))
         });
         let later = known.last().copied().filter(|known| !record.has_reached(*known));
         Differences { later, is_old, is_parted }

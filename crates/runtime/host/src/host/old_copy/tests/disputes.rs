@@ -102,6 +102,20 @@ fn liar_cannot_part_two_members_by_its_starts() {
 }
 
 #[test]
+fn outvoted_peer_makes_no_second_history() {
+    let one = Guarded::start(&MemoryVfs::new(), 1);
+    let third = NodeId(3);
+    one.guard.state().record.lock().shown.peers.insert(third, with_step(starts(&[5, 6])));
+    for is_outvoted in [false, true] {
+        let others = [(third, with_step(starts(&[5, 7])))].into();
+        let stance = Stance { is_old: true, is_outvoted, has_parted: false };
+        one.hear_process(starts(&[7]), &[], Standing { stance, others, ..one.standing() });
+        assert_eq!(one.guard.parted_peers().is_empty(), is_outvoted);
+        assert!(!one.passes_message());
+    }
+}
+
+#[test]
 fn only_later_starts_of_the_same_history_are_learnt_from_another_member() {
     let third = NodeId(3);
     for (theirs, is_learnt) in [
