@@ -12,7 +12,7 @@ use quorate_rpc::{
     admission::{Division, FairSemaphore, Load},
 };
 
-use super::{long_work::LARGE_BYTES, readers::Readers, scans::ScanPace};
+use super::{long_work::LARGE_BYTES, pool_waits::PoolWaits, readers::Readers, scans::ScanPace};
 
 /// The limits of everything that clients make a member hold or do. Tests lower them to reach them.
 ///
@@ -307,6 +307,7 @@ pub(crate) struct Admission {
     pub(crate) warm: Lane,
     /// Long reads that need the disk.
     pub(crate) cold: Lane,
+    pub(crate) pool_waits: PoolWaits,
     pub(crate) passwords: FairSemaphore,
     /// The logins under each name, before they queue for `passwords`.
     pub(crate) logins: FairSemaphore,
@@ -340,6 +341,7 @@ impl Admission {
             leader_calls: held(limits.leader_calls_max, u64::MAX),
             warm: Lane::new(limits, division),
             cold: Lane::new(limits, division),
+            pool_waits: PoolWaits::default(),
             passwords: brief(limits.passwords_max, limits.passwords_waiting_max),
             logins: FairSemaphore::separate(limits.passwords_max, limits.passwords_waiting_max),
             gateway_calls: held(

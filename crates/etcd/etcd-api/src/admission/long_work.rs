@@ -47,6 +47,9 @@ pub(crate) trait Slices: Send + 'static {
     /// The result of the work.
     type Answer: Send + 'static;
 
+    /// How many times the result is held while it is encoded.
+    const COPIES: usize = ANSWER_COPIES;
+
     /// Runs one slice. Returns the result once it is complete.
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<Self::Answer>, ReadError>;
 
@@ -59,6 +62,9 @@ pub(crate) type Sliced<W> = (W, Option<<W as Slices>::Answer>);
 
 /// A sink for the pairs of a range.
 pub(crate) trait Pairs: Default + Send + 'static {
+    /// As [`Slices::COPIES`].
+    const COPIES: usize = ANSWER_COPIES;
+
     /// Takes all of `kvs`.
     fn take(&mut self, kvs: &mut Vec<KeyValue>);
 }
@@ -66,6 +72,17 @@ pub(crate) trait Pairs: Default + Send + 'static {
 impl Pairs for Vec<KeyValue> {
     fn take(&mut self, kvs: &mut Vec<KeyValue>) {
         self.append(kvs);
+    }
+}
+
+/// The pair of a get, whose large value is sent without a copy.
+impl Pairs for Option<KeyValue> {
+    const COPIES: usize = 1;
+
+    fn take(&mut self, kvs: &mut Vec<KeyValue>) {
+        if let Some(kv) = kvs.pop() {
+            *self = Some(kv);
+        }
     }
 }
 
@@ -105,6 +122,8 @@ impl<P: Pairs> RangeInto<P> {
 
 impl<P: Pairs> Slices for RangeInto<P> {
     type Answer = RangeParts<P>;
+
+    const COPIES: usize = P::COPIES;
 
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<Self::Answer>, ReadError> {
         if self.rest.is_none() && self.range.held_bytes() >= self.kept_bytes_max {

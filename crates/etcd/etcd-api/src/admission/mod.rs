@@ -5,5 +5,6 @@
 
 pub(crate) mod limits;
 pub(crate) mod long_work;
+pub(crate) mod pool_waits;
 pub(crate) mod readers;
 mod scans;

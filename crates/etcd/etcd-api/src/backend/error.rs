@@ -73,7 +73,10 @@ pub enum ServerError {
     TxnTooHeavy(u64),
     /// A write would return more than this many bytes of pairs in its response, or rewrite as many
     /// bytes of old values; nothing was done.
-    #[error("request reads more than {0} bytes")]
+    #[error(
+        "request reads more than {0} bytes, which is the limit for a write, and lower under a \
+         memory limit: change fewer keys at once, or ask for no previous values"
+    )]
     ReadsTooMuch(u64),
     /// A read would hold more than this many bytes before its response can be sent.
     #[error("the read needs more than {0} bytes of memory (--max-read-bytes): ask for fewer keys")]

@@ -24,7 +24,8 @@ use quorate_rpc::admission::{NoMemory, Permit, Reservation};
 use crate::{
     admission::{
         limits::Lane,
-        long_work::{ANSWER_COPIES, AnswerPermit, LARGE_BYTES, PermittedResponse, Sliced, Slices},
+        long_work::{AnswerPermit, LARGE_BYTES, PermittedResponse, Sliced, Slices},
+        pool_waits::Arrival,
     },
     backend::ServerError,
     front::Front,
@@ -37,7 +38,7 @@ const FIRST_COLD_SLICE_DIVISOR: usize = 16;
 /// The approximate memory of a read that waits for a reader, beyond that of its call.
 pub(super) const COLD_READ_BYTES: usize = 4 << 10;
 
-/// A call takes up to 16 KiB, so the reads that wait for a lane keep an eighth of a filling pool.
+/// A call takes up to 16 KiB, so the reads that may always wait keep an eighth of the pool.
 const POOL_BYTES_PER_WAITING_READ: usize = 128 << 10;
 
 #[derive(Clone, Copy)]
@@ -157,6 +158,7 @@ impl Front {
         let lane = self.lane(source);
         let limits = &self.settings.limits;
         let reserved = limits.reserved_answer_bytes();
+        let arrival = self.admission.pool_waits.arrival();
         let mut permit = if let Some(permit) = lane.bytes.try_acquire(self.client, reserved) {
             permit
         } else {
@@ -181,9 +183,14 @@ impl Front {
             }
             let held = work.held_bytes() as u64;
             let is_usual = held <= reserved;
-            let has_memory = is_usual || self.grow(&mut memory, work.held_bytes()).await?;
+            let has_memory =
+                is_usual || self.grow::<W>(&mut memory, work.held_bytes(), arrival).await?;
             if let Some(response) = response.filter(|_| has_memory) {
                 permit.set_weight(held);
+                if !is_usual {
+                    let bytes = work.held_bytes().saturating_mul(W::COPIES);
+                    self.admission.pool_waits.note_served(bytes);
+                }
                 memory.end_turn();
                 let permit = Some(Box::new(AnswerPermit { lane: permit, memory }));
                 return Ok(Some(PermittedResponse { response, permit }));
@@ -220,22 +227,44 @@ impl Front {
         let limits = &self.settings.limits;
         let waiting = lane.bytes.load().waiting / limits.reserved_answer_bytes();
         let waiting_max = limits.pool_bytes / POOL_BYTES_PER_WAITING_READ;
-        if waiting >= waiting_max as u64 && self.connection.account.must_wait(LARGE_BYTES) {
-            return Err(self.lacks_memory(NoMemory::Taken));
+        if waiting >= waiting_max as u64 && !self.has_room_for_answer() {
+            return Err(self.lacks_memory(NoMemory::Taken, 1));
         }
         Ok(())
     }
 
+    /// Whether an answer like the last one fits the pool, once those that are under way are sent.
+    fn has_room_for_answer(&self) -> bool {
+        let admission = &self.admission;
+        let under_way = admission.warm.bytes.load().used + admission.cold.bytes.load().used;
+        // Reservations end an eighth of the pool before calls are refused.
+        let bytes = admission.pool_waits.wanted_bytes() + self.settings.limits.pool_bytes / 8;
+        let bytes = bytes.saturating_sub(usize::try_from(under_way).unwrap_or(usize::MAX));
+        !self.connection.account.lacks_room(bytes)
+    }
+
     /// Reserves the memory of an answer that holds `held_bytes`. Returns `false` if it must start
     /// over, and wait for its turn.
-    async fn grow(&self, memory: &mut Reservation, held_bytes: usize) -> Result<bool, ServerError> {
-        let bytes = held_bytes.saturating_mul(ANSWER_COPIES);
+    async fn grow<W: Slices>(
+        &self,
+        memory: &mut Reservation,
+        held_bytes: usize,
+        arrival: Arrival,
+    ) -> Result<bool, ServerError> {
+        let bytes = held_bytes.saturating_mul(W::COPIES);
+        let waits = &self.admission.pool_waits;
         let outcome = match memory.try_set(bytes) {
-            Err(NoMemory::Taken) if memory.has_turn() => memory.wait_for_room(bytes).await,
-            Err(NoMemory::Taken) => return Ok(false),
+            Err(NoMemory::Taken) if !memory.has_turn() => return Ok(false),
+            Err(NoMemory::Taken) if waits.may_wait(arrival, bytes) => {
+                let outcome = memory.wait_for_room(bytes).await;
+                if outcome == Err(NoMemory::Taken) {
+                    waits.note_timeout();
+                }
+                outcome
+            }
             outcome => outcome,
         };
-        outcome.map(|()| true).map_err(|cause| self.lacks_memory(cause))
+        outcome.map(|()| true).map_err(|cause| self.lacks_memory(cause, W::COPIES))
     }
 
     /// Refuses a read that holds more than [`Limits::read_bytes_max`](crate::Limits).
@@ -248,11 +277,11 @@ impl Front {
         Err(ServerError::ReadTooLarge(bytes_max))
     }
 
-    /// Counts the refusal of an answer that got no memory.
-    pub(crate) fn lacks_memory(&self, cause: NoMemory) -> ServerError {
+    /// Counts the refusal of an answer that got no memory for so many `copies` of it.
+    pub(crate) fn lacks_memory(&self, cause: NoMemory, copies: usize) -> ServerError {
         self.metrics.hit("memory");
         match cause {
-            NoMemory::TooLarge(bytes_max) => ServerError::BeyondMemory(bytes_max / ANSWER_COPIES),
+            NoMemory::TooLarge(bytes_max) => ServerError::BeyondMemory(bytes_max / copies),
             NoMemory::Taken => ServerError::MemoryTaken,
         }
     }

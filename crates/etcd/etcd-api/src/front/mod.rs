@@ -436,7 +436,7 @@ impl Front {
             if weight > limits.reserved_answer_bytes() {
                 let bytes = usize::try_from(weight).unwrap_or(usize::MAX);
                 let reserved = memory.reserve(bytes.saturating_mul(ANSWER_COPIES)).await;
-                reserved.map_err(|cause| self.lacks_memory(cause))?;
+                reserved.map_err(|cause| self.lacks_memory(cause, ANSWER_COPIES))?;
             }
             Some(Box::new(AnswerPermit { lane, memory }))
         } else {

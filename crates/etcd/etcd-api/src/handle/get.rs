@@ -46,11 +46,11 @@ pub(crate) async fn get(
         // The key is on the disk, has many later versions, or waits for memory.
         let begin = || {
             let range = front.permitted(wanted)?.long_range(request)?;
-            Ok(RangeInto::<Vec<KeyValue>>::new(range, usize::MAX))
+            Ok(RangeInto::<Option<KeyValue>>::new(range, usize::MAX))
         };
         Box::pin(front.short_or_long(begin)).await.map(|PermittedResponse { response, permit }| {
-            let RangeParts { end, mut pairs, .. } = response;
-            let response = GetResponse { header: end.header, kv: pairs.pop(), count: end.count };
+            let RangeParts { end, pairs, .. } = response;
+            let response = GetResponse { header: end.header, kv: pairs, count: end.count };
             PermittedResponse { response, permit }
         })
     };

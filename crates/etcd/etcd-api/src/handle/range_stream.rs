@@ -104,7 +104,9 @@ impl Stream for RangeChunks {
             if let Some(memory) = &mut this.whole {
                 this.front.check_read_bytes(held_bytes)?;
                 let bytes = held_bytes.saturating_sub(CHUNK_BYTES).saturating_mul(ANSWER_COPIES);
-                memory.try_set(bytes).map_err(|cause| this.front.lacks_memory(cause))?;
+                memory
+                    .try_set(bytes)
+                    .map_err(|cause| this.front.lacks_memory(cause, ANSWER_COPIES))?;
             }
             let is_reserved = this.whole.is_some();
             this.charge.set(if is_reserved { held_bytes.min(CHUNK_BYTES) } else { held_bytes });

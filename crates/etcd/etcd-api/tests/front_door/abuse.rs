@@ -482,15 +482,41 @@ async fn large_heads_of_http1_count_against_the_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn reads_beyond_those_that_may_wait_for_the_pool_are_refused_at_once() {
-    let limits = Limits { pool_bytes: 2 << 20, answer_bytes_max: 1 << 18, ..<_>::default() };
-    let member = Member::new(limits);
-    member.server.apply(&Command::Put(put("a", 300_000))).unwrap();
-    let get = framed(&RangeRequest { key: "a".into(), ..RangeRequest::default() });
+    let (member, get) = member_with_value(300_000);
     let mut clients = Vec::new();
     while member.hits("memory") == 0 {
-        assert!(clients.len() < 50, "every read waits");
+        assert!(clients.len() < 60, "every read waits");
         clients.push(member.hear(&calls(1 << 10, 1, RANGE, &get)).await);
     }
     assert!(clients.len() > 16, "{} reads may wait", clients.len());
     assert_eq!(member.hits("client_bytes"), 0);
+}
+
+/// A member with a pool of 2 MiB, and the request for a value of `bytes` that it has.
+fn member_with_value(bytes: usize) -> (Member, Vec<u8>) {
+    let limits = Limits { pool_bytes: 2 << 20, answer_bytes_max: 1 << 18, ..<_>::default() };
+    let member = Member::new(limits);
+    member.server.apply(&Command::Put(put("a", bytes))).unwrap();
+    (member, framed(&RangeRequest { key: "a".into(), ..RangeRequest::default() }))
+}
+
+#[tokio::test(start_paused = true)]
+async fn gets_that_fit_one_at_a_time_are_all_served() {
+    // Their calls leave room for the value once, and not twice.
+    let (member, get) = member_with_value(600_000);
+    let mut client = member.hear(&calls(1 << 20, 80, RANGE, &get)).await;
+    let mut all = vec![0; 80 * 600_000];
+    timeout(Duration::from_secs(4), client.pipe.read_exact(&mut all)).await.unwrap().unwrap();
+    assert_eq!(["memory", "client_bytes"].map(|it| member.hits(it)), [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_behind_one_that_waits_in_vain_are_refused_with_it() {
+    let (member, get) = member_with_value(600_000);
+    let _watches = member.hear(&calls(1 << 20, 120, WATCH, &[])).await;
+    let _client = member.hear(&calls(1 << 20, 4, RANGE, &get)).await;
+    timeout(Duration::from_secs(4), std::future::pending::<()>()).await.unwrap_err();
+    assert_eq!(member.hits("memory"), 0);
+    timeout(Duration::from_secs(2), std::future::pending::<()>()).await.unwrap_err();
+    assert_eq!(["memory", "client_bytes"].map(|it| member.hits(it)), [4, 0]);
 }
