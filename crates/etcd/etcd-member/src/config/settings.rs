@@ -135,6 +135,8 @@ pub struct ServerConfig {
     pub max_txn_ops: usize,
     /// How many threads serve clients; 0: one for each core.
     pub client_threads: usize,
+    /// A limit on the memory that the process cannot read by itself.
+    pub memory_limit_bytes: Option<usize>,
     /// The limits on clients.
     pub limits: Limits,
     /// Automatic compaction of old revisions.
@@ -257,6 +259,7 @@ impl Default for ServerConfig {
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
             client_threads: 0,
+            memory_limit_bytes: None,
             limits: Limits::default(),
             auto_compaction: AutoCompaction::Off,
             protects_retention: false,

@@ -301,6 +301,14 @@ fn each_flag_for_a_limit_sets_its_own() {
 }
 
 #[test]
+fn memory_limit_is_given_in_bytes() {
+    let limit =
+        |value| settings(&format!("--memory-limit-bytes {value}")).server.memory_limit_bytes;
+    assert_eq!([limit(0), limit(1 << 28)], [None, Some(1 << 28)]);
+    assert!(problem("--memory-limit-bytes 256").contains("the unit is bytes"));
+}
+
+#[test]
 fn keepalive_flags_reach_the_transport_with_any_value_that_etcd_takes() {
     for (value, seconds) in [("7s", 7), ("0", 0), ("-1s", 0)] {
         let line = format!("--grpc-keepalive-interval {value} --grpc-keepalive-timeout {value}");

@@ -1,9 +1,9 @@
 //! The memory that this process may use: the least of its cgroups' limits and the machine's memory.
 //!
-//! It is read once, at the start. On systems other than Linux it is unknown, and nothing is fitted.
+//! It is read once, at the start. On systems other than Linux only a flag can tell it.
 //!
 //! A container sees only its own cgroup. Version 1 tells it the least limit above that too, in
-//! `memory.stat`. Version 2 has no such field.
+//! `memory.stat`. Version 2 has no such field, so there `--memory-limit-bytes` states it.
 //!
 //! Sources: cgroups(7), `proc_pid_mountinfo(5)`, and the kernel's `cgroup-v1/memory.rst`, 5.2.
 
@@ -32,7 +32,8 @@ pub(super) fn fit(config: &ServerConfig) -> ServerConfig {
     fit_to(config, limit_bytes(&|path| fs::read_to_string(path).ok()))
 }
 
-fn fit_to(config: &ServerConfig, limit_bytes: Option<usize>) -> ServerConfig {
+fn fit_to(config: &ServerConfig, found_bytes: Option<usize>) -> ServerConfig {
+    let limit_bytes = found_bytes.into_iter().chain(config.memory_limit_bytes).min();
     let Some(limit_bytes) = limit_bytes else { return config.clone() };
     if let Some(stop_retaining) = STOP_RETAINING.get().filter(|_| limit_bytes < SMALL_LIMIT_BYTES) {
         stop_retaining();
@@ -177,6 +178,17 @@ mod tests {
             IS_STOPPED.take()
         });
         assert_eq!(stops, [false, false, true]);
+    }
+
+    #[test]
+    fn memory_limit_of_the_flag_counts_if_it_is_the_least() {
+        let pool = |found_bytes, memory_limit_bytes| {
+            let config = ServerConfig { memory_limit_bytes, ..ServerConfig::default() };
+            fit_to(&config, found_bytes).limits.pool_bytes
+        };
+        let [small, large] = [Some(1 << 28), Some(1 << 30)];
+        let pools = [pool(large, small), pool(small, large), pool(None, small)];
+        assert_eq!(pools, [pool(small, None); 3]);
     }
 
     #[test]

@@ -97,6 +97,17 @@ pub(super) const FLAGS: &[Flag] = &[
     )
     .own(),
     text(
+        "memory-limit-bytes",
+        "BYTES",
+        "'0'",
+        Modes::ALL,
+        Protects::Nothing,
+        memory_limit,
+        "Memory to fit into, if that is less than the limit of the cgroup and the machine's \
+         memory; 0 uses those.",
+    )
+    .own(),
+    text(
         "block-cache-bytes",
         "BYTES",
         "'0'",
@@ -173,6 +184,11 @@ fn auto_defragment(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 
 fn start_defragment(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     draft.upkeep.start_defragment_bytes = values::number::<u64>(value)?.saturating_mul(1 << 20);
+    Ok(())
+}
+
+fn memory_limit(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.memory_limit_bytes = Some(zero_or_a_mebibyte(value)?).filter(|bytes| *bytes > 0);
     Ok(())
 }
 
