@@ -1,17 +1,19 @@
 //! The deserializer's adapter. It looks ahead for the extension that counts `Some`s around a nil,
 //! and tells the [`Input`] of each value that the type ignores.
 
-use std::{fmt, marker::PhantomData};
+use std::{any::type_name, borrow::Cow, fmt, marker::PhantomData};
 
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor, value::StrDeserializer};
 
 use super::{
     FIXEXT_1, SOME_NIL,
-    input::{Input, Name, Names},
-    token::{self, Short, Token},
+    input::{Input, Name, Names, Window},
+    token::{self, Short},
 };
 
 const NIL: u8 = 0xc0;
+const F32: u8 = 0xca;
+const F64: u8 = 0xcb;
 
 impl<'r> Input<'r> {
     pub(super) fn wrap<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
@@ -20,25 +22,36 @@ impl<'r> Input<'r> {
 
     /// Gives `visitor` the next value if it is a string, without the copy that `rmp-serde` makes.
     /// For any other value it calls `otherwise`.
-    fn visit_text<'de, V: Visitor<'de>, E: de::Error>(
+    #[inline]
+    fn visit_text<V: Visitor<'r>, E: de::Error>(
         &self,
         visitor: V,
         otherwise: impl FnOnce(V) -> Result<V::Value, E>,
     ) -> Result<V::Value, E> {
+        fn text(bytes: &[u8], at: usize) -> Option<(&str, usize)> {
+            let (text, length) = token::string(bytes.get(at..)?)?;
+            Some((str::from_utf8(text).ok()?, length))
+        }
         let mut window = self.window.borrow_mut();
-        if let Ok((Token::Text(text) | Token::Field { name: text, .. }, length)) =
-            token::next(window.unread())
-            && let Ok(text) = str::from_utf8(text)
+        let Window { bytes, at, .. } = &mut *window;
+        // Serde's buffer copies only a string that is not borrowed.
+        if let Cow::Borrowed(bytes) = *bytes
+            && let Some((text, length)) = text(bytes, *at)
         {
-            let value = visitor.visit_str(text);
-            window.at += length;
-            return value;
+            *at += length;
+            return visitor.visit_borrowed_str(text);
+        } else if let Cow::Owned(bytes) = bytes
+            && let Some((text, length)) = text(bytes, *at)
+        {
+            *at += length;
+            return visitor.visit_str(text);
         }
         drop(window);
         otherwise(visitor)
     }
 
     /// Consumes the next value if it is a nil, with or without `Some`s around it.
+    #[inline]
     fn take_nil<E: de::Error>(&self) -> Result<Option<Nil<E>>, E> {
         let window = &mut *self.window.borrow_mut();
         let found = window.peek(|bytes| match *bytes {
@@ -103,7 +116,19 @@ enum Role {
     Struct(Names, usize),
     /// A value of a type that serde does not know yet, and so may put into its buffer.
     Any,
+    /// A set, which drops an item that it has already.
+    Set,
     Other,
+}
+
+impl Role {
+    /// That of a sequence of type `T`.
+    fn of_sequence<T>() -> Self {
+        let name = type_name::<T>();
+        let is_set = !name.starts_with("alloc::vec::")
+            && name.split('<').next().is_some_and(|it| it.ends_with("Set"));
+        if is_set { Self::Set } else { Self::Other }
+    }
 }
 
 /// Wraps the seed of a struct's key.
@@ -114,7 +139,7 @@ struct Key<'a, 'r, T> {
     next: &'a mut usize,
 }
 
-impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Key<'_, '_, T> {
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Key<'_, 'de, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
@@ -141,19 +166,33 @@ macro_rules! forward_compounds {
     )*};
 }
 
-impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
+impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, 'de, T> {
     type Error = T::Error;
 
     forward_leaves! {
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
-        deserialize_f32 deserialize_f64 deserialize_bool deserialize_char
-        deserialize_bytes deserialize_byte_buf deserialize_unit
+        deserialize_bool deserialize_char deserialize_bytes deserialize_byte_buf deserialize_unit
     }
 
     forward_compounds! {
-        deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        deserialize_map() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: Name) deserialize_tuple_struct(name: Name, len: usize)
+    }
+
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        self.input.expect_marker(&[F32]);
+        self.inner.deserialize_f32(visitor)
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        self.input.expect_marker(&[F32, F64]);
+        self.inner.deserialize_f64(visitor)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        let role = Role::of_sequence::<V::Value>();
+        self.inner.deserialize_seq(Adapter { role, ..self.input.wrap(visitor) })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -181,7 +220,7 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
         let input = self.input;
         input.has_hidden.set(true);
         let key = self.deserialize_str(visitor);
-        input.flat_key_end.set(Some(input.window.borrow().at));
+        input.flat_key_end.set(Some(input.window.borrow().offset()));
         key
     }
 
@@ -243,7 +282,7 @@ macro_rules! forward_visits {
     )*};
 }
 
-impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, '_, T> {
+impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, 'de, T> {
     type Value = T::Value;
 
     forward_visits! {
@@ -262,7 +301,14 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, '_, T> {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
-        self.inner.visit_seq(Adapter { role: self.role, ..self.input.wrap(access) })
+        let Self { inner, input, role } = self;
+        let visit = || inner.visit_seq(Adapter { inner: access, input, role });
+        match role {
+            Role::Set => return input.expect_distinct(visit),
+            Role::Struct(..) => input.note_unnamed(),
+            Role::Any | Role::Other => {}
+        }
+        visit()
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
@@ -277,7 +323,7 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, '_, T> {
     }
 }
 
-impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Adapter<'_, '_, T> {
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Adapter<'_, 'de, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
@@ -285,13 +331,16 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Adapter<'_, '_, T> {
     }
 }
 
-impl<'de, T: de::SeqAccess<'de>> de::SeqAccess<'de> for Adapter<'_, '_, T> {
+impl<'de, T: de::SeqAccess<'de>> de::SeqAccess<'de> for Adapter<'_, 'de, T> {
     type Error = T::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, T::Error> {
+        if matches!(self.role, Role::Set) && self.inner.size_hint() != Some(0) {
+            self.input.note_item().map_err(de::Error::custom)?;
+        }
         let element = self.inner.next_element_seed(self.input.wrap(seed))?;
         if element.is_none() && matches!(self.role, Role::Struct(..)) {
             self.input.lacks_field.set(true);
@@ -304,7 +353,7 @@ impl<'de, T: de::SeqAccess<'de>> de::SeqAccess<'de> for Adapter<'_, '_, T> {
     }
 }
 
-impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, '_, T> {
+impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, 'de, T> {
     type Error = T::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
@@ -316,7 +365,7 @@ impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, '_, T> {
             Role::Struct(fields, next) => {
                 self.inner.next_key_seed(Key { seed, input, fields, next })
             }
-            Role::Any | Role::Other => self.inner.next_key_seed(input.wrap(seed)),
+            Role::Any | Role::Set | Role::Other => self.inner.next_key_seed(input.wrap(seed)),
         }
     }
 
@@ -329,9 +378,9 @@ impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, '_, T> {
     }
 }
 
-impl<'a, 'r, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'r, T> {
+impl<'a, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'de, T> {
     type Error = T::Error;
-    type Variant = Adapter<'a, 'r, T::Variant>;
+    type Variant = Adapter<'a, 'de, T::Variant>;
 
     /// The seed is not wrapped: the deserializer may have consumed the name's marker already.
     fn variant_seed<S: DeserializeSeed<'de>>(
@@ -343,7 +392,7 @@ impl<'a, 'r, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'r
     }
 }
 
-impl<'de, T: de::VariantAccess<'de>> de::VariantAccess<'de> for Adapter<'_, '_, T> {
+impl<'de, T: de::VariantAccess<'de>> de::VariantAccess<'de> for Adapter<'_, 'de, T> {
     type Error = T::Error;
 
     forward_compounds! { tuple_variant(len: usize) }

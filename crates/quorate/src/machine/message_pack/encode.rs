@@ -21,6 +21,7 @@ const WRAPPERS_MAX: usize = 4 * VALUE_DEPTH_MAX;
 const PIECE_BYTES: usize = 64 << 10;
 /// The first capacity of the buffer, which holds most commands.
 const FIRST_BYTES: usize = 128;
+const FIRST_NAMES: usize = 8;
 
 /// The levels at which the whole path to a field identifies it.
 const PATH_LEVELS: usize = 16;
@@ -54,6 +55,8 @@ pub(super) struct Encoder<'w> {
     stream: Option<&'w mut dyn Write>,
     collects_names: bool,
     notes_skips: bool,
+    /// The offset of the value, until it has been given its stamp.
+    unstamped: Option<usize>,
     /// Whether the next string is the tag of an enum.
     is_tag: bool,
     is_too_deep: bool,
@@ -73,12 +76,14 @@ pub(super) struct Encoder<'w> {
 }
 
 impl<'w> Encoder<'w> {
+    #[inline]
     pub(super) fn new(layout: Layout) -> Self {
         let mut bytes = Vec::with_capacity(FIRST_BYTES);
         if layout == Layout::Readable {
             bytes.extend(READABLE_MARK);
         }
         Self {
+            unstamped: Some(bytes.len()),
             bytes,
             names: Vec::new(),
             has_extension: false,
@@ -101,7 +106,7 @@ impl<'w> Encoder<'w> {
     }
 
     pub(super) fn collecting_names(self) -> Self {
-        Self { collects_names: true, ..self }
+        Self { collects_names: true, names: Vec::with_capacity(FIRST_NAMES), ..self }
     }
 
     /// Tells a tally of each skipped field, in bytes that only it reads.
@@ -114,6 +119,7 @@ impl<'w> Encoder<'w> {
     }
 
     /// Visits `value` down to the greatest depth that is encoded, and no further.
+    #[inline]
     pub(super) fn write(mut self, value: &impl Serialize) -> Result<Self, BoxError> {
         let written = value.serialize(&mut self).and_then(|()| self.flush());
         if self.is_too_deep {
@@ -123,7 +129,14 @@ impl<'w> Encoder<'w> {
         Ok(self)
     }
 
+    #[inline]
     fn flush(&mut self) -> Result<(), Error> {
+        if let Some(at) = self.unstamped.take()
+            && self.marks()
+            && !token::is_marked(self.bytes.split_at(at).1)
+        {
+            token::stamp(&mut self.bytes, at);
+        }
         if let Some(stream) = &mut self.stream {
             stream.write_all(&self.bytes).map_err(Error::custom)?;
             self.bytes.clear();
@@ -132,6 +145,7 @@ impl<'w> Encoder<'w> {
         Ok(())
     }
 
+    #[inline]
     fn marks(&self) -> bool {
         matches!(self.layout, Layout::Marked | Layout::Readable)
     }
@@ -189,6 +203,7 @@ impl<'w> Encoder<'w> {
     }
 
     /// Begins an array or a map, inside the map of its `variant` if it has one.
+    #[inline]
     fn begin<'a>(
         &'a mut self,
         name: Name,
@@ -232,12 +247,21 @@ impl<'w> Encoder<'w> {
         })
     }
 
+    fn insert_header(&mut self, at: usize, is_map: bool, length: usize) {
+        let mut header = Vec::new();
+        token::write_header(&mut header, is_map, length);
+        self.bytes.splice(at..at, header);
+        self.unmeasured -= 1;
+    }
+
+    #[inline]
     fn leaf(&mut self) -> rmp_serde::Serializer<&mut Vec<u8>> {
         rmp_serde::Serializer::new(&mut self.bytes)
     }
 }
 
 /// Identifies a name by its address, which costs less than a hash.
+#[inline]
 fn id(name: Name) -> u64 {
     mix(name.as_ptr().addr() as u64, name.len() as u64)
 }
@@ -273,10 +297,12 @@ impl Parts<'_, '_> {
         value.serialize(&mut *self.encoder)
     }
 
+    #[inline]
     fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         self.part(value)?;
         self.count += 1;
-        let is_due = self.encoder.bytes.len() >= PIECE_BYTES && self.encoder.unmeasured == 0;
+        let Encoder { bytes, unmeasured, stream, .. } = &self.encoder;
+        let is_due = stream.is_some() && bytes.len() >= PIECE_BYTES && *unmeasured == 0;
         if is_due { self.encoder.flush() } else { Ok(()) }
     }
 
@@ -287,16 +313,22 @@ impl Parts<'_, '_> {
     }
 
     /// Writes the value of the field that `key` identifies.
+    #[inline]
     fn value<T: Serialize + ?Sized>(&mut self, key: u64, value: &T) -> Result<(), Error> {
         let is_tag = is_name::<T>() && (self.count == 0 || self.header_at.is_some());
         self.encoder.has_fields = true;
         self.encoder.is_tag = is_tag && self.encoder.marks();
-        if !self.encoder.collects_names {
-            return self.element(value);
-        }
         let place = mix(mix(self.base, self.own), key);
         self.encoder.place = place;
         self.element(value)?;
+        if self.encoder.collects_names {
+            self.note_field(place, is_tag);
+        }
+        Ok(())
+    }
+
+    /// Notes the field at `place`, which was just written.
+    fn note_field(&mut self, place: u64, is_tag: bool) {
         let written = self.encoder.bytes.split_at(self.key_at).1;
         let mut state = 0;
         if is_tag {
@@ -304,13 +336,13 @@ impl Parts<'_, '_> {
             self.own = mix(self.own, token::hash(written));
             state = self.own;
         } else if token::is_empty(written).is_ok_and(|it| !it) {
-            let name = token::next(written).map_or(0, |(_, length)| length);
+            let name = token::string(written).map_or(0, |(_, length)| length);
             state = 3 + Kind::of(written.split_at(name).1) as u64;
         }
         self.encoder.note(mix(mix(self.outer, place), state));
-        Ok(())
     }
 
+    #[inline]
     fn field<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Result<(), Error> {
         let Encoder { bytes, layout, field, .. } = &mut *self.encoder;
         let start = bytes.len();
@@ -326,21 +358,19 @@ impl Parts<'_, '_> {
         self.value(id(key), value)
     }
 
+    #[inline]
     fn finish(self) {
-        let encoder = self.encoder;
-        encoder.depth -= self.levels;
-        encoder.place = self.outer;
+        self.encoder.depth -= self.levels;
+        self.encoder.place = self.outer;
         if let Some(at) = self.header_at {
-            let mut header = Vec::new();
-            token::write_header(&mut header, self.is_map, self.count);
-            encoder.bytes.splice(at..at, header);
-            encoder.unmeasured -= 1;
+            self.encoder.insert_header(at, self.is_map, self.count);
         }
     }
 }
 
 macro_rules! leaves {
     ($($method:ident($type:ty))*) => {$(
+        #[inline]
         fn $method(self, value: $type) -> Result<(), Error> {
             self.leaf().$method(value).map_err(Error::custom)
         }
@@ -365,6 +395,7 @@ impl<'a, 'w> Serializer for &'a mut Encoder<'w> {
         serialize_bool(bool) serialize_char(char) serialize_bytes(&[u8]) serialize_unit_struct(Name)
     }
 
+    #[inline]
     fn serialize_str(self, text: &str) -> Result<(), Error> {
         if std::mem::take(&mut self.is_tag) && !text.is_empty() {
             token::write_variant(&mut self.bytes, text);
@@ -453,6 +484,7 @@ impl<'a, 'w> Serializer for &'a mut Encoder<'w> {
         self.begin(name, Some(variant), false, Some(length))
     }
 
+    #[inline]
     fn serialize_struct(self, name: Name, length: usize) -> Result<Parts<'a, 'w>, Error> {
         self.begin(name, None, self.layout != Layout::Positional, Some(length))
     }
@@ -480,6 +512,7 @@ macro_rules! compounds {
 
             compounds!(@$method $($body)*);
 
+            #[inline]
             fn end(self) -> Result<(), Error> {
                 self.finish();
                 Ok(())
@@ -492,6 +525,7 @@ macro_rules! compounds {
         }
     };
     (@$method:ident fields) => {
+        #[inline]
         fn $method<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Result<(), Error> {
             self.field(key, value)
         }

@@ -13,7 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     READABLE_MARK, VALUE_DEPTH_MAX,
     encode::{Encoder, Layout},
-    loss::Audit,
+    loss::{Audit, Edit},
     tally::Tally,
     token::{self, Short, Token},
 };
@@ -31,11 +31,13 @@ pub(super) type Names = &'static [Name];
 pub(super) struct Input<'r> {
     pub(super) window: RefCell<Window<'r>>,
     pub(super) is_readable: bool,
+    /// Whether it is known that no earlier release wrote the input.
+    is_marked: bool,
     /// Whether a struct that is written by position has ended before its last field.
     pub(super) lacks_field: Cell<bool>,
     /// Whether a struct has met a name that it does not declare, with or without a value.
     pub(super) has_unknown: Cell<bool>,
-    /// Whether a type may have discarded a field out of the adapter's sight.
+    /// Whether a type may have discarded or changed a value out of the adapter's sight.
     pub(super) has_hidden: Cell<bool>,
     /// Whether such a value has other bytes when it is written again.
     pub(super) has_other_bytes: bool,
@@ -45,8 +47,8 @@ pub(super) struct Input<'r> {
     pub(super) is_buffering: Cell<bool>,
     /// The offset after the last key of a struct with a flattened field.
     pub(super) flat_key_end: Cell<Option<usize>>,
-    /// The offsets of the untagged enums outside of such a buffer, unless the input is a stream.
-    pub(super) untagged: RefCell<Vec<usize>>,
+    /// The hashes of the items of the sets that are being read.
+    items: RefCell<Vec<u64>>,
     /// The last key of a struct, if the struct does not declare it.
     undeclared: Cell<Option<Undeclared>>,
     /// The marked fields whose values were ignored.
@@ -62,14 +64,18 @@ enum Undeclared {
     /// It may be dropped, unless a default takes its place.
     Empty,
     Marked(Vec<u8>),
-    /// An earlier release wrote it.
+    /// An earlier release wrote it, or it is a map's key.
     Unmarked,
 }
 
 /// A slice, or the present part of a stream.
 pub(super) struct Window<'r> {
-    bytes: Cow<'r, [u8]>,
+    pub(super) bytes: Cow<'r, [u8]>,
     pub(super) at: usize,
+    /// The number of bytes before these.
+    passed: usize,
+    /// The offsets of the untagged enums outside of serde's buffer, until a tally takes them.
+    pub(super) untagged: Vec<usize>,
     /// A stream cannot be read twice, so it is counted as it passes.
     stream: Option<(&'r mut dyn Read, Box<Tally>)>,
 }
@@ -80,15 +86,20 @@ impl Window<'_> {
         self.bytes.get(self.at..).unwrap_or_default()
     }
 
+    pub(super) fn offset(&self) -> usize {
+        self.passed + self.at
+    }
+
     /// Takes more bytes from the stream, and returns whether there were any.
     #[cold]
     fn extend(&mut self) -> io::Result<bool> {
         let Some((from, tally)) = &mut self.stream else { return Ok(false) };
         let bytes = self.bytes.to_mut();
-        bytes.drain(..std::mem::take(&mut self.at));
+        tally.untagged.extend(self.untagged.drain(..));
+        tally.feed(bytes.drain(..self.at).as_slice());
+        self.passed += std::mem::take(&mut self.at);
         let before = bytes.len();
         from.take(PIECE_BYTES).read_to_end(bytes)?;
-        tally.feed(bytes.split_at(before).1);
         Ok(bytes.len() > before)
     }
 
@@ -106,22 +117,21 @@ impl Window<'_> {
 }
 
 impl<'r> Input<'r> {
+    #[inline]
     pub(super) fn of(bytes: &'r [u8]) -> Self {
-        Self::new(Window { bytes: bytes.into(), at: 0, stream: None })
+        Self::new(bytes.into(), None)
     }
 
     pub(super) fn streaming(from: &'r mut dyn Read) -> Self {
-        Self::new(Window {
-            bytes: Vec::new().into(),
-            at: 0,
-            stream: Some((from, Tally::new(Vec::new()).into())),
-        })
+        Self::new(Vec::new().into(), Some((from, Tally::new().into())))
     }
 
-    fn new(window: Window<'r>) -> Self {
+    #[inline]
+    fn new(bytes: Cow<'r, [u8]>, stream: Option<(&'r mut dyn Read, Box<Tally>)>) -> Self {
         Self {
-            window: window.into(),
+            window: Window { bytes, at: 0, passed: 0, untagged: Vec::new(), stream }.into(),
             is_readable: false,
+            is_marked: false,
             lacks_field: false.into(),
             has_unknown: false.into(),
             has_hidden: false.into(),
@@ -129,7 +139,7 @@ impl<'r> Input<'r> {
             has_excused: false,
             is_buffering: false.into(),
             flat_key_end: None.into(),
-            untagged: RefCell::default(),
+            items: RefCell::default(),
             undeclared: None.into(),
             ignored: RefCell::default(),
             translated: None,
@@ -161,6 +171,7 @@ impl<'r> Input<'r> {
             window.at = READABLE_MARK.len();
             self.is_readable = true;
         }
+        self.is_marked = token::is_marked(window.unread());
         let mut deserializer = rmp_serde::Deserializer::new(&*self);
         deserializer.set_max_depth(levels);
         let value = T::deserialize(self.wrap(&mut deserializer))?;
@@ -185,6 +196,24 @@ impl<'r> Input<'r> {
     #[inline]
     pub(super) fn take_key(&self, fields: Names, next: &mut usize) -> io::Result<Option<Name>> {
         let window = &mut *self.window.borrow_mut();
+        if let [0xd9, ..32, ..] = window.unread()
+            && let Some((name, length)) = token::string(window.unread())
+            && let Some(field) = fields.get(*next).filter(|it| it.as_bytes() == name)
+        {
+            self.undeclared.set(None);
+            *next += 1;
+            window.at += length;
+            return Ok(Some(field));
+        }
+        self.take_other_key(window, fields, next)
+    }
+
+    fn take_other_key(
+        &self,
+        window: &mut Window<'_>,
+        fields: Names,
+        next: &mut usize,
+    ) -> io::Result<Option<Name>> {
         let hint = *next;
         let (position, mark, length) = window.peek(|bytes| {
             let (token, length) = token::next(bytes)?;
@@ -197,6 +226,9 @@ impl<'r> Input<'r> {
             Ok(((hint..fields.len()).chain(0..hint).find(is_at), mark, length))
         })?;
         self.undeclared.set(None);
+        if mark.is_none() {
+            self.note_unnamed();
+        }
         let Some(position) = position.or_else(|| self.guess(window, fields, hint)) else {
             return self.note_undeclared(window).map(|()| None);
         };
@@ -250,8 +282,48 @@ impl<'r> Input<'r> {
             None | Some(Undeclared::Empty) => self.has_hidden.set(true),
             Some(Undeclared::Droppable) => {}
             Some(Undeclared::Marked(name)) => _ = self.ignored.borrow_mut().insert(name),
-            Some(Undeclared::Unmarked) => dropping::note_loss(),
+            Some(Undeclared::Unmarked) => self.note_loss(),
         }
+    }
+
+    /// Bytes of an earlier release lose a value with a notice. Others are left to the check.
+    fn note_loss(&self) {
+        if self.is_marked { self.has_hidden.set(true) } else { dropping::note_loss() }
+    }
+
+    /// Notes that a struct reads a tuple or a map. Only earlier releases wrote structs so.
+    #[inline]
+    pub(super) fn note_unnamed(&self) {
+        if self.is_marked {
+            self.has_hidden.set(true);
+        }
+    }
+
+    /// Notes it if the next value begins with none of `markers`, and so is converted.
+    pub(super) fn expect_marker(&self, markers: &[u8]) {
+        let marker = self.window.borrow_mut().peek(|bytes| bytes.first().copied().ok_or(Short));
+        if marker.is_ok_and(|it| !markers.contains(&it)) {
+            self.has_hidden.set(true);
+        }
+    }
+
+    /// Calls `read_set`, and notes it if that has [noted](Self::note_item) an item twice.
+    pub(super) fn expect_distinct<T>(&self, read_set: impl FnOnce() -> T) -> T {
+        let outer = self.items.take();
+        let set = read_set();
+        let mut items = self.items.replace(outer);
+        items.sort_unstable();
+        if !items.is_sorted_by(|a, b| a < b) {
+            self.note_loss();
+        }
+        set
+    }
+
+    /// Notes that the next value is an item of a set.
+    pub(super) fn note_item(&self) -> io::Result<()> {
+        let hash = self.window.borrow_mut().peek(|bytes| token::value(bytes).map(token::hash))?;
+        self.items.borrow_mut().push(hash);
+        Ok(())
     }
 
     /// Notes it if the next value is a unit variant that is not one of `variants`.
@@ -274,9 +346,9 @@ impl<'r> Input<'r> {
             return;
         }
         self.has_hidden.set(true);
-        let window = self.window.borrow();
-        if window.stream.is_none() && self.flat_key_end.get() != Some(window.at) {
-            self.untagged.borrow_mut().push(window.at);
+        let window = &mut *self.window.borrow_mut();
+        if self.flat_key_end.get() != Some(window.offset()) {
+            window.untagged.push(window.offset());
         }
     }
 
@@ -289,35 +361,36 @@ impl<'r> Input<'r> {
         let layout = if self.is_readable { Layout::Readable } else { Layout::Marked };
         let again = || Encoder::new(layout).write(value).map(|it| it.bytes);
         let window = self.window.get_mut();
+        let is_input = |bytes: Vec<u8>| *bytes == *window.bytes;
+        let is_same =
+            |it: Vec<u8>| *it == *window.bytes || token::stamped_integer(&it).is_some_and(is_input);
         let mut tally = if let Some((_, tally)) = window.stream.take() {
             *tally
-        } else if again().is_ok_and(|it| *it == *window.bytes) {
+        } else if again().is_ok_and(is_same) {
             return Ok(());
         } else {
             self.has_other_bytes = true;
-            let mut tally = Tally::new(self.untagged.get_mut().clone());
-            tally.feed(&window.bytes);
-            tally
+            Tally::new()
         };
+        tally.has_marks |= self.is_marked;
+        tally.untagged.extend(&window.untagged);
+        tally.feed(&window.bytes);
         tally.turn();
         let encoder = Encoder::new(layout).noting_skips(tally.has_marks);
         let written = encoder.streaming(&mut tally).write(value).map(drop);
         if !tally.has_marks {
-            self.has_excused = tally.paths.iter().any(|it| it.change.is_rounded());
+            self.has_excused = tally.paths.iter().any(|it| it.change.is_converted());
             if written.is_err() || self.has_excused || tally.has_lost_string() {
                 dropping::note_loss();
             }
             return Ok(());
         }
         written?;
-        let is_choosy = |name: &[u8], end: usize| {
-            let Ok(mut bytes) = again() else { return false };
-            let found = bytes.get_mut(end.saturating_sub(name.len())..end);
-            let Some(found) = found.filter(|it| **it == *name) else { return false };
-            found.fill(1);
-            Input::of(&bytes).decode_unchecked::<T>(levels).is_err()
+        let accepts = |edit: Edit<'_>| {
+            let bytes = edit.apply(again().ok()?)?;
+            Some(Input::of(&bytes).decode_unchecked::<T>(levels).is_ok())
         };
-        let audit = Audit { tally: &tally, ignored: self.ignored.get_mut(), is_choosy: &is_choosy };
+        let audit = Audit { tally: &tally, ignored: self.ignored.get_mut(), accepts: &accepts };
         self.has_excused = audit.run()?;
         Ok(())
     }

@@ -4,11 +4,23 @@
 //!
 //! - Another name beside it has gained just its values, as with `alias`.
 //! - The type has skipped it, and so knows it.
-//! - Its value is empty, and no field beside it has gained a value that may stand in its place.
+//! - Its value is empty, and either the type reads the name, or no field beside it has gained a
+//!   value that may stand in its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::tally::{Change, Path, ROOT, Tally};
+use super::{
+    FIXEXT_1,
+    tally::{Change, Path, ROOT, Tally},
+    token,
+};
+
+/// An extension that no type accepts as a value, unless it ignores it.
+const ALIEN: [u8; 3] = [FIXEXT_1, 0x53, 0];
+/// A name that no type has.
+const UNKNOWN: &[u8] = b"\x01";
+/// From this length on, a variant has the same mark as a field.
+const LONG_NAME: usize = 32;
 
 /// The error of a value that would be dropped or changed.
 #[derive(Debug, thiserror::Error)]
@@ -25,10 +37,41 @@ pub(super) enum Loss {
     )]
     Variant(String),
     #[error(
-        "this program rounds an integer as it reads it as a float: run the release that wrote it, \
-         and keep the order of an untagged enum's variants"
+        "this program reads an integer as a float, or rounds a float: run the release that wrote \
+         it, keep the number's type, and put an untagged enum's integers before its floats"
     )]
-    Rounded,
+    Number,
+    #[error(
+        "this program loses items of a list, a tuple or a map, or reads one as a struct: run the \
+         release that wrote it, and keep the collection's type"
+    )]
+    Items,
+}
+
+/// A change to the second stream. Whether the type accepts the result tells which names it knows.
+#[derive(Clone, Copy)]
+pub(super) struct Edit<'a> {
+    /// The offset of the name that is replaced, and that name.
+    at: usize,
+    old: &'a [u8],
+    new: &'a [u8],
+    /// Whether the value after it becomes [`ALIEN`].
+    spoils_value: bool,
+}
+
+impl Edit<'_> {
+    pub(super) fn apply(self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+        let (_, length) = token::string(bytes.get(self.at..)?).filter(|it| it.0 == self.old)?;
+        let mut end = self.at + length;
+        let mut new = Vec::new();
+        token::write_field(&mut new, self.new, false);
+        if self.spoils_value {
+            end += token::value(bytes.get(end..)?).ok()?.len();
+            new.extend(ALIEN);
+        }
+        bytes.splice(self.at..end, new);
+        Some(bytes)
+    }
 }
 
 fn text(name: &[u8]) -> String {
@@ -54,9 +97,8 @@ pub(super) struct Audit<'a> {
     pub(super) tally: &'a Tally,
     /// The fields that the decoder saw the type ignore, with values that are not empty.
     pub(super) ignored: &'a BTreeSet<Vec<u8>>,
-    /// Whether the type fails if an unknown variant replaces this one, which ends at this offset of
-    /// the second stream. Otherwise it may have taken any name for it, as `#[serde(other)]` does.
-    pub(super) is_choosy: &'a dyn Fn(&[u8], usize) -> bool,
+    /// Whether the type decodes the second stream after an edit; `None` if that does not apply.
+    pub(super) accepts: &'a dyn Fn(Edit<'_>) -> Option<bool>,
 }
 
 impl<'a> Audit<'a> {
@@ -82,14 +124,18 @@ impl<'a> Audit<'a> {
     /// so values must be the same only if `is_exact`.
     fn check(&self, outer: &Joined<'a>, is_exact: bool) -> Result<bool, Loss> {
         let change = outer.change();
-        if change.is_rounded() {
-            return Err(Loss::Rounded);
+        if change.is_converted() {
+            return Err(Loss::Number);
+        } else if change.items < 0 {
+            return Err(Loss::Items);
         }
         let (lost, mut others): (Vec<_>, Vec<_>) =
             self.inner(outer).into_iter().partition(|(_, it)| it.change().names < 0);
         let is_untagged = outer.0.iter().any(|it| it.is_untagged);
-        let has_excused = !lost.is_empty();
-        let mut empty = None;
+        // A variant with more fields may have taken the value.
+        let has_excused =
+            !lost.is_empty() || is_untagged && others.iter().any(|(_, it)| it.change().names > 0);
+        let mut empty = Vec::new();
         for (name, path) in lost {
             let Change { names, skipped, not_nil, .. } = path.change();
             let is_ignored = self.ignored.contains(name);
@@ -97,16 +143,16 @@ impl<'a> Audit<'a> {
             let is_skipped = !is_ignored && is_plain && names + skipped >= 0;
             // A variant that is now read as a string leaves the sum as it is.
             let is_text_now = path.is_variant() && is_plain && not_nil == 0 && change.sum == 0;
-            if is_skipped || is_text_now {
+            if is_skipped || is_text_now && !is_untagged {
                 continue;
             }
             let is_empty = !self.any(&path, |it| it.filled < 0);
             if is_empty && !(is_untagged && not_nil < 0) {
-                empty = empty.or(Some(name));
+                empty.push(name);
                 continue;
             }
             let is_alias = |(other, gained): &(&[u8], Joined<'a>)| {
-                !is_ignored && self.is_alias(&path, other, gained)
+                !is_ignored && self.is_alias((name, &path), other, gained)
             };
             match others.iter().position(is_alias) {
                 Some(at) => _ = others.swap_remove(at),
@@ -116,33 +162,62 @@ impl<'a> Audit<'a> {
         }
         let is_default =
             |it: &Joined<'a>| it.change().names > 0 && self.any(it, |it| it.filled > 0);
-        if let Some(name) = empty
-            && others.iter().any(|(_, it)| is_default(it))
-        {
-            return Err(Loss::Field(text(name)));
+        for name in empty {
+            let mut defaults = others.iter().filter(|(_, it)| is_default(it));
+            if !defaults.all(|(old, path)| self.is_read(name, old, path)) {
+                return Err(Loss::Field(text(name)));
+            }
         }
         others.iter().try_fold(has_excused, |has_excused, (name, path)| {
             let change = path.change();
-            let is_exact = is_exact || self.ignored.contains(*name);
-            if change.filled < 0 || is_exact && change.names == 0 && change.sum != 0 {
+            let is_changed = is_exact && change.names == 0 && change.sum != 0
+                || self.ignored.contains(*name) && self.any(path, |it| it.sum != 0);
+            if change.filled < 0 || is_changed || self.has_left_a_variant(path) {
                 return Err(Loss::Field(text(name)));
             }
             Ok(self.check(path, is_exact)? || has_excused)
         })
     }
 
+    /// Whether one variant of a tagged enum has lost this field, which another may have gained.
+    fn has_left_a_variant(&self, field: &Joined<'a>) -> bool {
+        let [path] = *field.0 else { return false };
+        let is_back = |tag: usize| self.tally.paths.get(tag).is_some_and(|it| it.tagged == 0);
+        path.filled_by_tag.iter().any(|(tag, filled)| *filled < 0 && is_back(*tag))
+    }
+
+    /// Whether the type accepts the name `new` in place of `old`, which is at `path`.
+    fn accepts(
+        &self,
+        old: &[u8],
+        path: &Joined<'a>,
+        new: &[u8],
+        spoils_value: bool,
+    ) -> Option<bool> {
+        let at = path.0.iter().find_map(|it| it.at)?;
+        (self.accepts)(Edit { at, old, new, spoils_value })
+    }
+
+    /// Whether the struct that has the optional field `old` at `path` reads the field `name`.
+    fn is_read(&self, name: &[u8], old: &[u8], path: &Joined<'a>) -> bool {
+        self.accepts(old, path, name, true) == Some(false)
+            && self.accepts(old, path, UNKNOWN, true) == Some(true)
+    }
+
     /// Whether the values of `lost` were read into `gained`, whose name is `name`.
-    fn is_alias(&self, lost: &Joined<'a>, name: &[u8], gained: &Joined<'a>) -> bool {
+    fn is_alias(&self, lost: (&[u8], &Joined<'a>), name: &[u8], gained: &Joined<'a>) -> bool {
+        let (lost_name, lost) = lost;
         if gained.change().names <= 0 {
             return false;
         }
         let both = Joined([lost.0.as_slice(), gained.0.as_slice()].concat());
-        let Change { filled, sum, .. } = both.change();
-        let is_choosy = || {
-            let end = gained.0.iter().find_map(|it| it.end);
-            end.is_some_and(|end| (self.is_choosy)(name, end))
+        let Change { filled, items, sum, .. } = both.change();
+        let is_field = || {
+            let is_struct = || self.accepts(name, gained, UNKNOWN, true) == Some(true);
+            !lost.is_variant() && (lost_name.len() < LONG_NAME || is_struct())
         };
-        let is_same = filled == 0 && sum == 0 && self.check(&both, true).is_ok();
-        is_same && (!lost.is_variant() || is_choosy())
+        let is_same = (filled, items, sum) == (0, 0, 0) && self.check(&both, true).is_ok();
+        // An enum with `#[serde(other)]` takes any name for a variant.
+        is_same && (is_field() || self.accepts(name, gained, UNKNOWN, false) == Some(false))
     }
 }

@@ -66,7 +66,7 @@ pub struct MessagePack;
 impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
     fn encode(value: &T) -> Result<Vec<u8>, BoxError> {
         let encoder = Encoder::new(Layout::Marked).write(value)?;
-        if !encoder.has_fields {
+        if !encoder.has_fields && token::stamped_integer(&encoder.bytes).is_none() {
             return Ok(encoder.bytes);
         }
         with_readable_names(value, encoder.bytes, LEVELS_MAX, &mut Vec::new())
@@ -89,7 +89,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
 
 /// Returns the `bytes` of `value` once they have been decoded. A type that writes a field under
 /// another name than it reads, as with `rename_all(serialize)`, gets the name that it reads.
-/// The kind of an untagged enum's value stands for its variant, and is added to `names`.
+/// The kind of an untagged enum's value stands for its variant, and is added to `names`. If that
+/// value is a bare integer, it gets a stamp, so that no later release reads it as another kind.
 fn with_readable_names<T: Serialize + DeserializeOwned>(
     value: &T,
     bytes: Vec<u8>,
@@ -98,10 +99,13 @@ fn with_readable_names<T: Serialize + DeserializeOwned>(
 ) -> Result<Vec<u8>, BoxError> {
     let mut input = Input::of(&bytes);
     let decoded = input.decode::<T>(levels);
-    for at in input.untagged.take() {
+    for at in std::mem::take(&mut input.window.get_mut().untagged) {
         let kind = Kind::of(bytes.split_at(at).1) as u64;
         if !names.contains(&kind) {
             names.push(kind);
+        }
+        if let Some(stamped) = token::stamped_integer(&bytes) {
+            return with_readable_names(value, stamped, levels, &mut Vec::new());
         }
     }
     if !input.has_unknown.get() {

@@ -5,7 +5,7 @@
 //! fields around a value. So the counts depend on no order of fields, items or entries.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     io::{self, Write},
 };
 
@@ -33,14 +33,18 @@ pub(super) struct Change {
     pub(super) skipped: i64,
     pub(super) integers: i64,
     pub(super) floats: i64,
+    /// The floats of 64 bits.
+    pub(super) doubles: i64,
+    /// The items of lists and tuples, the bytes of byte strings, and the entries of maps.
+    pub(super) items: i64,
     /// The sum of the hashes of the values that have no parts and are not empty.
     pub(super) sum: u64,
 }
 
 impl Change {
-    /// Whether an integer has come back as a float of another value.
-    pub(super) fn is_rounded(self) -> bool {
-        self.integers < 0 && self.floats > 0 && self.sum != 0
+    /// Whether an integer has come back as a float, or a float has lost digits.
+    pub(super) fn is_converted(self) -> bool {
+        self.integers < 0 && self.floats > 0 || self.doubles < self.floats.min(0) && self.sum != 0
     }
 
     pub(super) fn plus(self, other: Self) -> Self {
@@ -51,6 +55,8 @@ impl Change {
             skipped: self.skipped + other.skipped,
             integers: self.integers + other.integers,
             floats: self.floats + other.floats,
+            doubles: self.doubles + other.doubles,
+            items: self.items + other.items,
             sum: self.sum.wrapping_add(other.sum),
         }
     }
@@ -64,8 +70,12 @@ pub(super) struct Path {
     pub(super) is_variant: bool,
     /// Whether its value is an untagged enum, whose fields tell its variant.
     pub(super) is_untagged: bool,
-    /// The offset at which its name first ends in the second stream.
-    pub(super) end: Option<usize>,
+    /// The offset at which the second stream first has its name.
+    pub(super) at: Option<usize>,
+    /// For a variant, the change in the number of structs that begin with it, as with their tag.
+    pub(super) tagged: i64,
+    /// For a field, the change in its values that are not empty, by the path of its struct's tag.
+    pub(super) filled_by_tag: BTreeMap<usize, i64>,
     parent: usize,
     names: usize,
 }
@@ -77,6 +87,9 @@ struct Open {
     left: usize,
     is_map: bool,
     has_entry: bool,
+    /// The number of fields so far, and the path of the first one's value if that is a variant.
+    fields: usize,
+    tag: Option<usize>,
     /// The path of the field whose value is next, and whether that counts even if it is empty.
     field: Option<(usize, bool)>,
 }
@@ -88,7 +101,7 @@ pub(super) struct Tally {
     /// Whether the input has a mark, which no earlier release wrote.
     pub(super) has_marks: bool,
     /// The ascending offsets of the input's untagged enums.
-    untagged: Vec<usize>,
+    pub(super) untagged: VecDeque<usize>,
     /// It is -1 during the input, and 1 during the second stream.
     sign: i64,
     open: Vec<Open>,
@@ -98,12 +111,12 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn new(untagged: Vec<usize>) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             paths: vec![Path::default(), Path::default()],
             strings: vec![0; STRING_COUNTERS],
             has_marks: false,
-            untagged,
+            untagged: VecDeque::new(),
             sign: -1,
             open: Vec::new(),
             offset: 0,
@@ -168,22 +181,25 @@ impl Tally {
         self.update(path, |it| it.change.skipped += 1);
     }
 
-    /// Counts the name that was just read, and returns its path.
-    fn name(&mut self, outer: usize, name: &[u8], is_variant: bool) -> usize {
-        let Self { sign, offset, .. } = *self;
+    /// Counts the name at `offset`, and returns its path.
+    fn name(&mut self, outer: usize, name: &[u8], offset: usize, is_variant: bool) -> usize {
+        let sign = self.sign;
         self.has_marks |= sign < 0;
         let path = self.path(outer, name);
         self.update(path, |it| {
             it.change.names += sign;
             it.is_variant |= is_variant;
-            it.end = it.end.or((sign > 0).then_some(offset));
+            it.at = it.at.or((sign > 0).then_some(offset));
         });
         path
     }
 
     fn take(&mut self, token: Token<'_>, bytes: &[u8]) {
-        let sign = self.sign;
-        let is_untagged = self.untagged.binary_search(&self.offset).is_ok();
+        let Self { sign, offset, .. } = *self;
+        let mut is_untagged = false;
+        while self.untagged.pop_front_if(|it| *it <= offset).is_some() {
+            is_untagged = true;
+        }
         self.offset += bytes.len();
         let hash = token::value_hash(token, bytes);
         if matches!(token, Token::Text(_) | Token::Field { .. })
@@ -194,24 +210,36 @@ impl Tally {
         while self.open.pop_if(|it| it.left == 0).is_some() {}
         let mut path = ROOT;
         let mut field = None;
+        let mut tag = None;
         if let Some(open) = self.open.last_mut() {
             let is_key = open.is_map && open.left.is_multiple_of(2);
             open.left -= 1;
             field = open.field.take();
+            // A struct counts even without fields, since it may have skipped them all.
+            let counts = !token.is_empty() || token == Token::Map(0);
+            tag = open.tag.filter(|_| field.is_some_and(|(_, is_set)| is_set || counts));
             path = field.map_or(open.path, |(path, _)| path);
             if is_key && let Token::Field { name, is_set } = token {
-                let own = self.name(path, name, token::is_variant(bytes));
+                let own = self.name(path, name, offset, token::is_variant(bytes));
                 if let Some(open) = self.open.last_mut() {
                     open.field = Some((own, is_set));
+                    open.fields += 1;
                 }
                 return;
-            } else if is_key && !std::mem::replace(&mut open.has_entry, true) {
-                self.update(path, |it| it.change.filled += sign);
+            } else if is_key {
+                let is_first = !std::mem::replace(&mut open.has_entry, true);
+                self.update(path, |it| {
+                    it.change.filled += sign * i64::from(is_first);
+                    it.change.items += sign;
+                });
             }
         }
         let kind = Kind::of(bytes);
         self.update(path, |it| {
             it.is_untagged |= is_untagged;
+            if let Some(tag) = tag {
+                *it.filled_by_tag.entry(tag).or_default() += sign;
+            }
             let change = &mut it.change;
             if let Some((_, is_set)) = field {
                 change.not_nil += sign * i64::from(kind != Kind::Nil);
@@ -219,15 +247,32 @@ impl Tally {
             }
             change.integers += sign * i64::from(matches!(kind, Kind::Natural | Kind::Negative));
             change.floats += sign * i64::from(kind == Kind::Float);
+            change.doubles += sign * i64::from(matches!(bytes, [0xcb, ..]));
+            change.items += sign * items(token, bytes);
             change.sum = change.sum.wrapping_add(hash.wrapping_mul(sign.cast_unsigned()));
         });
-        let open = |left, is_map| Open { path, left, is_map, has_entry: false, field: None };
+        let open = |left, is_map| Open {
+            path,
+            left,
+            is_map,
+            has_entry: false,
+            fields: 0,
+            tag: None,
+            field: None,
+        };
         match token {
             Token::Array(length) => self.open.push(open(length, false)),
             Token::Map(length) => self.open.push(open(length.saturating_mul(2), true)),
             Token::Field { name, .. } => {
-                let variant = self.name(path, name, true);
+                let variant = self.name(path, name, offset, true);
                 self.update(variant, |it| it.change.filled += sign);
+                if let Some(open) = self.open.last_mut()
+                    && field.is_some()
+                    && open.fields == 1
+                {
+                    open.tag = Some(variant);
+                    self.update(variant, |it| it.tagged += sign);
+                }
             }
             Token::Text(_) | Token::Scalar { .. } => {}
         }
@@ -237,6 +282,16 @@ impl Tally {
     pub(super) fn has_lost_string(&self) -> bool {
         self.strings.iter().any(|change| *change < 0)
     }
+}
+
+/// The length of an array or a byte string, either of which may hold a `Vec<u8>`.
+fn items(token: Token<'_>, bytes: &[u8]) -> i64 {
+    let length = match (token, bytes) {
+        (Token::Array(length), _) => length,
+        (_, [marker @ 0xc4..=0xc6, rest @ ..]) => rest.len() - (1 << (marker - 0xc4)),
+        _ => 0,
+    };
+    length.try_into().unwrap_or(0)
 }
 
 impl Write for Tally {

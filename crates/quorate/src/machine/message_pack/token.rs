@@ -5,6 +5,8 @@
 //! that a value must not be dropped, and tell a struct from a map. A prefix that is wider by two
 //! steps says that the value counts even if it is zero or empty, as that of `Some(0)` does. The
 //! name of a unit variant and the tag of an enum have the widest prefix.
+//!
+//! A value that does not begin with a name has a *stamp*: its first token is wider than it needs.
 
 /// A value without parts, or the header of an array or a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,7 @@ pub(super) enum Token<'a> {
 pub(super) struct Short;
 
 /// The narrowest of the four length prefixes of a string that holds `length`.
+#[inline]
 fn width_of(length: usize) -> u8 {
     match length {
         0..32 => 0,
@@ -33,26 +36,37 @@ fn width_of(length: usize) -> u8 {
 /// Writes the length prefix of a string.
 #[inline]
 pub(super) fn write_prefix(to: &mut Vec<u8>, length: usize, wider_by: u8) {
+    let [.., d] = length.to_be_bytes();
+    match (length, wider_by) {
+        (..32, 0) => to.push(0xa0 | d),
+        (..32, 1) => to.extend_from_slice(&[0xd9, d]),
+        _ => write_long_prefix(to, length, wider_by),
+    }
+}
+
+fn write_long_prefix(to: &mut Vec<u8>, length: usize, wider_by: u8) {
     let [.., a, b, c, d] = length.to_be_bytes();
     match width_of(length) + wider_by {
-        0 => to.push(0xa0 | d),
         1 => to.extend_from_slice(&[0xd9, d]),
         2 => to.extend_from_slice(&[0xda, c, d]),
         _ => to.extend_from_slice(&[0xdb, a, b, c, d]),
     }
 }
 
+#[inline]
 pub(super) fn write_text(to: &mut Vec<u8>, text: &str) {
     write_prefix(to, text.len(), 0);
     to.extend_from_slice(text.as_bytes());
 }
 
+#[inline]
 pub(super) fn write_field(to: &mut Vec<u8>, name: &[u8], is_set: bool) {
     write_prefix(to, name.len(), 1 + u8::from(is_set));
     to.extend_from_slice(name);
 }
 
 /// Writes the header of a map or an array.
+#[inline]
 pub(super) fn write_header(to: &mut Vec<u8>, is_map: bool, length: usize) {
     let (short, long) = if is_map { (0x80, 0xde) } else { (0x90, 0xdc) };
     let [.., a, b, c, d] = length.to_be_bytes();
@@ -61,6 +75,83 @@ pub(super) fn write_header(to: &mut Vec<u8>, is_map: bool, length: usize) {
         16..0x1_0000 => to.extend_from_slice(&[long, c, d]),
         _ => to.extend_from_slice(&[long + 1, a, b, c, d]),
     }
+}
+
+/// Whether the value in `bytes` begins with a marked name or has a stamp, so that no earlier
+/// release wrote it.
+#[inline]
+pub(super) fn is_marked(bytes: &[u8]) -> bool {
+    let first = match bytes {
+        [0xdc | 0xde, 0, ..16, ..]
+        | [0xdd | 0xdf, 0, 0, ..]
+        | [0xcf, 0, 0, 0, 0, ..]
+        | [0xd3, ..0x80, ..]
+        | [0xd3, 0xff, 0xff, 0xff, 0xff, 0x80..=0xff, ..] => return true,
+        [0x80..0x90, key @ ..] | [0xde, _, _, key @ ..] => key,
+        _ => bytes,
+    };
+    matches!(first, [0xd9, ..32, ..] | [0xda, 0, ..] | [0xdb | 0xc9, 0, 0, ..])
+}
+
+/// Stamps the value from `at` on, if it is an array or a map with parts, and has a wider header.
+pub(super) fn stamp(bytes: &mut Vec<u8>, at: usize) {
+    match *bytes.split_at(at).1 {
+        [short @ (0x81..=0x8f | 0x91..=0x9f), ..] => {
+            let marker = if short < 0x90 { 0xde } else { 0xdc };
+            bytes.splice(at..=at, [marker, 0, short & 0x0f]);
+        }
+        [marker @ (0xdc | 0xde), ..] => _ = bytes.splice(at..=at, [marker + 1, 0, 0]),
+        _ => {}
+    }
+}
+
+/// The bare integer in `bytes` with a stamp, if it has none and some other form holds it.
+pub(super) fn stamped_integer(bytes: &[u8]) -> Option<Vec<u8>> {
+    let number = i64::try_from(integer(bytes)?).ok()?;
+    let marker = if u32::try_from(number).is_ok() { 0xcf } else { 0xd3 };
+    Some([&[marker], &number.to_be_bytes()[..]].concat()).filter(|it| it != bytes)
+}
+
+/// The value of the token with these `bytes`, if it is an integer.
+fn integer(bytes: &[u8]) -> Option<i128> {
+    let (first, rest): (i128, _) = match bytes {
+        [0xcc..=0xcf, rest @ ..] => (0, rest),
+        [first @ (..0x80 | 0xe0..), rest @ ..] | [0xd0..=0xd3, first, rest @ ..] => {
+            (first.cast_signed().into(), rest)
+        }
+        _ => return None,
+    };
+    Some(rest.iter().fold(first, |number, digit| (number << 8) | i128::from(*digit)))
+}
+
+/// The content and the length of the first token of `bytes`, if it is a whole string.
+#[inline]
+pub(super) fn string(bytes: &[u8]) -> Option<(&[u8], usize)> {
+    let (prefix, length) = match *bytes {
+        [short @ 0xa0..0xc0, ..] => (1, u32::from(short & 0x1f)),
+        [0xd9, d, ..] => (2, d.into()),
+        [0xda, c, d, ..] => (3, u16::from_be_bytes([c, d]).into()),
+        [0xdb, a, b, c, d, ..] => (5, u32::from_be_bytes([a, b, c, d])),
+        _ => return None,
+    };
+    let content = bytes.get(prefix..)?.get(..length as usize)?;
+    Some((content, prefix + content.len()))
+}
+
+/// The bytes of the first value of `bytes`, with all its parts.
+pub(super) fn value(bytes: &[u8]) -> Result<&[u8], Short> {
+    let mut end = 0;
+    let mut values = 1_usize;
+    while values > 0 {
+        let (token, length) = next(bytes.split_at(end).1)?;
+        end += length;
+        values = (values - 1).saturating_add(match token {
+            Token::Array(items) => items,
+            Token::Map(entries) => entries.saturating_mul(2),
+            Token::Field { .. } | Token::Text(_) | Token::Scalar { .. } => 0,
+        });
+    }
+    Ok(bytes.split_at(end).0)
 }
 
 /// The first token of `bytes`, and its length.
@@ -147,14 +238,18 @@ pub(super) fn is_empty(mut bytes: &[u8]) -> Result<bool, Short> {
 
 /// A quick hash of a name or a token. It is never stored.
 pub(super) fn hash(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(1, |hash, byte| mix(hash, (*byte).into()))
+    let (words, rest) = bytes.as_chunks();
+    let hash = rest.iter().fold(1, |hash, byte| mix(hash, (*byte).into()));
+    words.iter().fold(hash, |hash, word| mix(hash, u64::from_le_bytes(*word)))
 }
 
+#[inline]
 pub(super) fn mix(hash: u64, part: u64) -> u64 {
     (hash.rotate_left(29) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 /// Writes the name of a unit variant, or a tag, with its mark.
+#[inline]
 pub(super) fn write_variant(to: &mut Vec<u8>, name: &str) {
     write_prefix(to, name.len(), 3);
     to.extend_from_slice(name.as_bytes());
@@ -214,35 +309,16 @@ impl Kind {
     }
 }
 
-/// The hash of a token that has these `bytes`, or 0 if it is empty or has parts. A number has the
-/// same hash in every form that holds it exactly.
-#[allow(
-    clippy::cast_precision_loss,
-    clippy::cast_possible_truncation,
-    reason = "the casts find out whether precision is lost"
-)]
+/// The hash of a token that has these `bytes`, or 0 if it is empty or has parts. An integer or a
+/// float has the same hash in every width that holds it exactly.
 pub(super) fn value_hash(token: Token<'_>, bytes: &[u8]) -> u64 {
-    let whole = |bytes: &[u8]| {
-        let (words, rest) = bytes.as_chunks();
-        words.iter().fold(hash(rest), |hash, word| mix(hash, u64::from_le_bytes(*word)))
-    };
-    let integer = |number: i128| {
-        let float = number as f64;
-        if float as i128 == number { float.to_bits() } else { whole(bytes) }
-    };
-    let digits = |first: i128, rest: &[u8]| {
-        integer(rest.iter().fold(first, |number, digit| (number << 8) | i128::from(*digit)))
-    };
     let hash = match (token, bytes) {
         _ if token.is_empty() => return 0,
         (Token::Array(_) | Token::Map(_), _) => return 0,
-        (Token::Text(text) | Token::Field { name: text, .. }, _) => whole(text),
-        (_, [only @ (..0x80 | 0xe0..)]) => integer(only.cast_signed().into()),
-        (_, [0xcc..=0xcf, rest @ ..]) => digits(0, rest),
-        (_, [0xd0..=0xd3, first, rest @ ..]) => digits(first.cast_signed().into(), rest),
+        (Token::Text(text) | Token::Field { name: text, .. }, _) => hash(text),
         (_, [0xca, a, b, c, d]) => f64::from(f32::from_be_bytes([*a, *b, *c, *d])).to_bits(),
         (_, [0xcb, rest @ ..]) => rest.try_into().map_or(0, u64::from_be_bytes),
-        _ => !whole(bytes),
+        _ => !integer(bytes).map_or_else(|| hash(bytes), |it| hash(&it.to_le_bytes())),
     };
     // Without these rounds, the sums of different numbers would often be the same.
     (0..3).fold(hash, |hash, _| mix(hash, hash >> 17))

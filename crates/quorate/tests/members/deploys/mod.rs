@@ -7,6 +7,7 @@ mod pairs;
 mod processes;
 #[allow(unreachable_pub, reason = "the guide shows it")]
 mod second;
+mod variants;
 
 use std::io::Write;
 

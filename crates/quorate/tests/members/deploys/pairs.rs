@@ -164,7 +164,7 @@ fn releases(random: &mut SplitMix64) -> [Vec<Field>; 2] {
         let has_default = !skips_none && name != LISTED && random.one_in(2);
         Field { id, name, alias: None, skips_none, has_default }
     };
-    let mut earlier: Vec<_> = (0..4).map(|id| new(random, id)).collect();
+    let earlier: Vec<_> = (0..4).map(|id| new(random, id)).collect();
     let mut later = earlier.clone();
     for id in (4..).take(random.one_of([1, 2, 3])) {
         let at = random.below(later.len() as u64).try_into().unwrap();
@@ -180,12 +180,6 @@ fn releases(random: &mut SplitMix64) -> [Vec<Field>; 2] {
             2 => later.swap(0, at),
             3 => later.insert(at, new(random, id)),
             _ => _ = later.remove(at),
-        }
-    }
-    // In serde's buffer, an empty value under an alias looks like one that a default replaced.
-    if later.iter().any(|it| it.alias.is_some()) {
-        for field in earlier.iter_mut().chain(&mut later) {
-            field.has_default = false;
         }
     }
     [earlier, later]

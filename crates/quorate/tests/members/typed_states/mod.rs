@@ -219,7 +219,7 @@ async fn fields_have_names_although_a_founder_is_missing_and_can_be_reordered() 
 
     // Every release hashes the fields by position, whichever form its snapshots have.
     let mut hasher = siphasher::sip::SipHasher13::new();
-    let bytes = MessagePack::encode(&(deposits, 100)).unwrap();
+    let bytes = rmp_serde::to_vec(&(deposits, 100)).unwrap();
     std::hash::Hasher::write(&mut hasher, &bytes);
     let hashes = members[0].compare_states().await.unwrap().hashes;
     assert_eq!(hashes[&1], std::hash::Hasher::finish(&hasher));

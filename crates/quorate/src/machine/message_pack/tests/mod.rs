@@ -314,6 +314,21 @@ fn marked_form_matches_its_fixture() {
 }
 
 #[test]
+fn stamps_have_their_documented_bytes_and_earlier_releases_read_them() {
+    fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, start: &[u8]) {
+        let bytes = round_trip(value);
+        assert!(bytes.starts_with(start) && token::is_marked(&bytes), "{bytes:x?}");
+        assert_eq!(rmp_serde::from_slice::<T>(&bytes).unwrap(), *value);
+        assert!(!token::is_marked(&rmp_serde::to_vec_named(value).unwrap()));
+    }
+    check(&vec![7], &[0xdc, 0, 1, 7]);
+    check(&vec![7; 16], &[0xdd, 0, 0, 0, 16, 7]);
+    check(&Variants::Tuple(1, None), &[0xde, 0, 1, 0xa5]);
+    check(&(0..16).zip(0..).collect::<BTreeMap<u8, u8>>(), &[0xdf, 0, 0, 0, 16]);
+    assert_eq!(round_trip(&7), [7]);
+}
+
+#[test]
 fn readable_form_is_read_from_its_fixture_and_is_refused_by_earlier_releases() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Host {

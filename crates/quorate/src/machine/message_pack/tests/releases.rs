@@ -1,6 +1,6 @@
 //! One release writes a value of type `A`, and another reads it as `B`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -46,10 +46,12 @@ fn default_does_not_replace_an_empty_value() {
     types! {
         struct Active { active: bool }
         struct Enabled { #[serde(default = "yes")] enabled: bool }
+        struct Both { #[serde(alias = "active")] on: bool, #[serde(default = "yes")] new: bool }
         struct Disabled { #[serde(default)] disabled: bool }
     }
     let value = Active { active: false };
     assert!(!reads_anywhere::<Enabled>(&value) && reads_anywhere::<Disabled>(&value));
+    assert!(reads_anywhere::<Both>(&value));
     assert!(dropping::allowing(&["active"], || reads_anywhere::<Enabled>(&value)));
 }
 
@@ -94,18 +96,91 @@ fn untagged_value_keeps_its_variant() {
         #[serde(untagged)] enum Old { Delete { key: u8 } }
         #[serde(untagged)] enum New { Set { key: u8, to: u8 }, Delete { key: u8 } }
         #[serde(untagged)] enum Shadowed { Delete { key: u8 }, Set { key: u8, to: Option<u8> } }
-        #[serde(untagged)] enum Number { Float(f64), Integer(u64) }
+        #[serde(untagged)] enum Wider { Set { key: u8, to: Option<u8> }, Delete { key: u8 } }
+        #[serde(untagged)] enum Name { Text(String), Known(Later) }
     }
-    assert!(decode::<Old>(&MessagePack::encode(&New::Set { key: 1, to: 0 }).unwrap()).is_err());
+    assert!(!reads::<Old>(&New::Set { key: 1, to: 0 }));
     assert!(MessagePack::encode_for_log(&Shadowed::Set { key: 1, to: None }, false).is_err());
-    let number = |held: u64| reads::<Holder<Number>>(&Holder { held });
-    let odd = (1 << 60) + 1;
-    assert!(number(1 << 60) && !number(odd));
-    assert!(MessagePack::encode_for_log(&Number::Integer(odd), false).is_err());
-    // A bare number has no mark, so an earlier release may have written it.
-    dropping::take_loss();
-    decode::<Number>(&MessagePack::encode(&odd).unwrap()).unwrap();
+    assert!(MessagePack::encode_for_log(&Wider::Delete { key: 1 }, false).is_err());
+    assert!(!reads::<Holder<Name>>(&Holder { held: Later::Paid }));
+    // The stream is counted in pieces, which the enums' offsets must survive.
+    let mut long: Vec<_> = (0..20_000).map(|_| Holder { held: None }).collect();
+    long.push(Holder { held: Some(New::Set { key: 1, to: 0 }) });
+    assert!(!reads::<Vec<Holder<Option<Old>>>>(&long));
+}
+
+#[test]
+fn reordered_untagged_enum_does_not_turn_an_integer_into_a_float() {
+    types! {
+        #[serde(untagged)] #[derive(Debug, PartialEq)] enum Old { Integer(i64), Float(f64) }
+        #[serde(untagged)] enum New { Float(f64), Integer(i64) }
+    }
+    for number in [0, 5, -5, i32::MIN.into(), 1 << 32, (1 << 60) + 1] {
+        let value = Old::Integer(number);
+        let command = MessagePack::encode_for_log(&value, false).unwrap().bytes;
+        assert_eq!(MessagePack::encode(&value).unwrap(), command);
+        assert_eq!(decode::<Old>(&command).unwrap(), value);
+        assert_eq!(rmp_serde::from_slice::<Old>(&command).unwrap(), value);
+        assert!(decode::<New>(&command).is_err());
+        assert!(!reads::<Vec<New>>(&[&value]) && !reads::<Vec<New>>(&[&value; 16]));
+        assert!(!reads::<Result<New, ()>>(&Ok::<_, ()>(&value)));
+        assert!(!reads_anywhere::<Holder<New>>(&Holder { held: &value }));
+
+        // The number of an earlier release is read as that release read it, with a notice.
+        decode::<New>(&rmp_serde::to_vec(&value).unwrap()).unwrap();
+        assert!(dropping::take_loss());
+        assert!(MessagePack::encode_for_log(&New::Integer(number), false).is_err());
+        dropping::take_loss();
+    }
+}
+
+#[test]
+fn new_type_keeps_the_value_or_fails() {
+    fn reads_as<B: Serialize + DeserializeOwned>(held: impl Serialize) -> bool {
+        let is_read = reads::<(B,)>(&(&held,));
+        assert_eq!(reads_anywhere::<Holder<B>>(&Holder { held }), is_read);
+        is_read
+    }
+    assert!(reads_as::<f32>(1.5_f64) && reads_as::<f64>(0.1_f32) && reads_as::<u64>(5_u8));
+    assert!(!reads_as::<f32>(0.1_f64) && !reads_as::<f64>(5) && !reads_as::<f32>(5));
+    assert!(reads_as::<BTreeSet<u8>>([2, 1]) && !reads_as::<BTreeSet<u8>>([0, 1, 0]));
+    assert!(reads_as::<HashSet<BTreeSet<u8>>>([[1], [2]]));
+    assert!(!reads_as::<HashSet<BTreeSet<u8>>>([[1], [1]]));
+    assert!(!reads_as::<Limits>((5,)) && !reads_as::<Limits>(BTreeMap::from([("max", 5)])));
+    assert!(!reads_as::<Limits>(BTreeMap::from([("min", 5)])));
+    decode::<BTreeSet<u8>>(&rmp_serde::to_vec(&[1, 1]).unwrap()).unwrap();
     assert!(dropping::take_loss());
+}
+
+#[test]
+fn field_does_not_move_to_another_variant() {
+    types! {
+        enum Old { A { max: u64 }, B {} }
+        enum New { A {}, B { #[serde(default = "hundred")] max: u64 } }
+        #[serde(tag = "t")] enum OldTagged { A { max: u64 }, B {} }
+        #[serde(tag = "t")] enum NewTagged { A {}, B { #[serde(default = "hundred")] max: u64 } }
+    }
+    assert!(!reads::<Vec<New>>(&[Old::A { max: 5 }, Old::B {}, Old::B {}]));
+    assert!(!reads::<Vec<NewTagged>>(&[OldTagged::A { max: 5 }, OldTagged::B {}]));
+}
+
+#[test]
+fn fields_may_change_places_with_an_enum() {
+    types! {
+        struct Old { state: Later, max: u64 }
+        struct New { max: u64, state: Later }
+    }
+    assert!(reads_anywhere::<New>(&Old { state: Later::Paid, max: 5 }));
+    assert!(reads_anywhere::<Old>(&New { state: Later::Paid, max: 5 }));
+}
+
+#[test]
+fn long_name_of_a_variant_is_not_taken_for_a_field() {
+    types! {
+        #[derive(PartialEq, Eq, PartialOrd, Ord)] enum Long { AVariantWithANameOfThirtyTwoBytes }
+    }
+    let keys = Holder { held: BTreeMap::from([(Long::AVariantWithANameOfThirtyTwoBytes, 1)]) };
+    assert!(!reads_anywhere::<Holder<BTreeMap<Lenient, u8>>>(&keys));
 }
 
 #[test]
