@@ -27,7 +27,8 @@ pub(crate) const LINEAGE_VERSION: u8 = 5;
 pub(crate) const RESTORES_VERSION: u8 = 6;
 /// The version of programs' versions, and of the other formats that release 0.5.0 cannot read.
 pub(crate) const DEPLOYS_VERSION: u8 = 7;
-/// The version of the members that drop no field of a command. No entry needs it.
+/// The version of the members that drop no field of a command, and of groups with a base. Only a
+/// program's call in a forced or restored cluster proposes an entry that needs it.
 pub(crate) const NAMES_VERSION: u8 = 8;
 pub(crate) const NEWEST_VERSION: u8 = NAMES_VERSION;
 
@@ -81,7 +82,7 @@ pub(crate) fn port() -> CommandPort {
 }
 
 impl<'a> Command<'a> {
-    /// An entry without effect, which every release with sessions applies. Sessions have random ids.
+    /// An entry without effect, which every release with sessions applies. No session has the id 0.
     pub(crate) const NOTHING: Self = Self::CloseSession(0);
 
     pub(crate) fn version(&self) -> u8 {

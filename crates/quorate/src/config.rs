@@ -102,10 +102,11 @@ impl Config {
         }
     }
 
-    /// Configures the member `me` at `address`, which was [added](crate::Member::add_voter) to a running
-    /// cluster. `seeds` are addresses of other members; one that answers is enough. They are
-    /// contacted only while `data_dir` is empty or damaged, or a peer is out of reach. So the same
-    /// configuration works at every start, and one with new addresses finds a cluster that moved.
+    /// Configures the member `me` at `address`, which was [added](crate::Member::add_voter) to a
+    /// running cluster. `seeds` are addresses of other members; one that answers is enough. They
+    /// are contacted only while `data_dir` is empty or damaged, or a peer is out of reach. So the
+    /// same configuration works at every start, and one with new addresses finds a cluster that
+    /// moved.
     pub fn join<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
@@ -144,9 +145,9 @@ impl Config {
         Self { session_timeout, ..self }
     }
 
-    /// Lets a leader confirm [reads](crate::Replica::read) without a round trip to the others while it
-    /// holds a lease; off by default. Only the leader's setting counts, so set it on all members,
-    /// with the same election timeout.
+    /// Lets a leader confirm [reads](crate::Replica::read) without a round trip to the others while
+    /// it holds a lease; off by default. Only the leader's setting counts, so set it on all
+    /// members, with the same election timeout.
     ///
     /// It assumes clock drift below 12.5 %: a leader whose machine was suspended can return stale
     /// values. After a leader fails, commands wait for up to an election timeout.

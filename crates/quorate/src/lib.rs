@@ -69,8 +69,10 @@
 //! | the log in another database | [`LogStorage`] |
 //! | a new release of your program | [`Machine::VERSION`], [`Member::raise_version`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
-//! | disasters | [`Member::backup_all`], [`Start::Restore`], [`Start::Force`], [`Member::recover`] |
-//! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
+//! | backups | [`Member::backup_all`], [`Start::Restore`] |
+//! | disasters | [`Start::Force`], [`Member::recover`] |
+//! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`] |
+//! | divergence | [`Member::compare_states`] |
 //! | many state machines | [`Config::groups`], [`Member::create_group`], [`Member::replica`] |
 //! | cheaper reads, or a cheaper third member | [`Config::read_leases`], [`Member::add_witness`] |
 //! | encryption, or another network | `Config::tls` (feature `tls`), [`PeerTransport`] |

@@ -162,8 +162,8 @@ impl TestCluster {
         self.open(id, adapt).unwrap();
     }
 
-    /// Forces a member whose disk loses power at the call `cut`, or after the start. Returns whether
-    /// the start was complete.
+    /// Forces a member whose disk loses power at the call `cut`, or after the start. Returns
+    /// whether the start was complete.
     pub(crate) fn force_until_power_cut(&mut self, id: u64, cut: u64) -> bool {
         self.crash(id);
         self.disk(id).set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });

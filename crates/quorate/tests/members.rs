@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+#[path = "members/bases.rs"]
+mod bases;
 #[path = "members/bootstrap.rs"]
 mod bootstrap;
 #[path = "members/cluster.rs"]

@@ -6,8 +6,8 @@ use super::{BoxError, FrozenState};
 #[cfg(doc)]
 use super::{Hosted, Machine, Witness};
 
-/// The kinds of state that a [`Member`](crate::Member) holds: a [`Hosted`] state machine, or that of
-/// a [`Witness`].
+/// The kinds of state that a [`Member`](crate::Member) holds: a [`Hosted`] state machine, or that
+/// of a [`Witness`].
 ///
 /// A program implements [`Machine`] instead. It names this trait only as the bound of a function
 /// that takes any member:

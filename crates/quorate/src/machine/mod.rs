@@ -88,7 +88,8 @@ pub trait Machine: Sized + Send + Sync + 'static {
     type Command;
     /// The result of a command, returned to its proposer.
     type Answer: Send + 'static;
-    /// The encoding of both: `MessagePack` for serde's types, [`RawBytes`], or a [`Codec`] of yours.
+    /// The encoding of both: `MessagePack` for serde's types, [`RawBytes`], or a [`Codec`] of
+    /// yours.
     type Codec: Codec<Self::Command> + Codec<Self::Answer>;
     /// The form of a snapshot. With `Self` it is a clone of the state, which another thread writes
     /// as `MessagePack` with field names, reads back and compares. If it does not come back the

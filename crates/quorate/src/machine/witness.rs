@@ -5,9 +5,9 @@ use std::io::Read;
 use super::{BoxError, FrozenState, StateMachine};
 
 /// The state machine of a [witness](crate::Member::add_witness), which
-/// [`Config::open_witness`](crate::Config::open_witness) starts, and of each of its groups. It holds
-/// nothing and takes no commands. A witness starts with no other state machine, and no other member
-/// starts with this one.
+/// [`Config::open_witness`](crate::Config::open_witness) starts, and of each of its groups. It
+/// holds nothing and takes no commands. A witness starts with no other state machine, and no other
+/// member starts with this one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Witness;
 

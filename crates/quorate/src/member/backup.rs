@@ -102,7 +102,7 @@ impl<M: StateMachine> Member<M> {
         let is_outdated = records.was_outside(self.group(), self.id())
             || process.is_superseded(&records, group)
             || seen.last < records.lineage(self.group()).floor;
-        if !is_in || is_outdated || seen.last.index.0 == 0 {
+        if !is_in || is_outdated || group.store.past_base(seen.last.index.0) == 0 {
             return Err(format!(
                 "the replica of group {} here may be empty or outdated: take the backup at a \
                  member that had the group when it last ran. If none is left, call \

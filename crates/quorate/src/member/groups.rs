@@ -12,7 +12,7 @@ use quorate_raft::GroupId;
 use super::{Member, Running};
 use crate::{
     Error, FatalError, StateMachine,
-    command::RESTORES_VERSION,
+    command::{PLACING_VERSION, RESTORES_VERSION},
     process::{Group, Process, ReplicaPhase, attach},
     replicated::{Change, GroupChange, Records, ReplicaChange},
     startup,
@@ -134,7 +134,7 @@ impl<M: StateMachine> Member<M> {
         process.until(process.config.call_timeout(), look).await??;
         let is_new = process.group(GroupId(id)).is_none();
         if is_new && !is_needed() {
-            self.change(|| Ok(Change::AddGroup(id, voters()))).await?;
+            self.change(|| Ok(process.with_base(id, Change::AddGroup(id, voters())))).await?;
         } else if process.records().is_none() && process.first.began_alone.load(SeqCst) {
             // A forced member learns from its own log whether its replica is current.
             process.first.barrier().await?;
@@ -148,7 +148,8 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// The cluster's groups as this member knows them, including group 0, each with the numbers of
-    /// the members that are to hold it. A [`read`](crate::Replica::read) of group 0 brings it up to date.
+    /// the members that are to hold it. A [`read`](crate::Replica::read) of group 0 brings it up to
+    /// date.
     ///
     /// A member without a factory also lists itself for a group that it must still open, so that
     /// the group can move away. [`group_statuses`](Self::group_statuses) says more.
@@ -176,10 +177,17 @@ impl<M: StateMachine> Member<M> {
     /// the group exists with other members, a number is given twice, or too few of the members are
     /// voters with data.
     pub async fn create_group(&self, id: u64, members: &[u64]) -> Result<(), Error> {
+        let process = self.process();
+        let began = process.host.clock.now();
+        process.first.barrier().await?;
+        // The form of the change depends on the members' releases, so these must be known first.
+        while process.host.command_version() < PLACING_VERSION {
+            process.wait_for_initial_members(PLACING_VERSION, began).await?;
+        }
         self.change(|| {
-            let counts = self.process().chooses(RESTORES_VERSION);
+            let counts = process.chooses(RESTORES_VERSION);
             let create = if counts { Change::CreateCounted } else { Change::CreateGroup };
-            Ok(create(id, self.members_for(id, members)?))
+            Ok(process.with_base(id, create(id, self.members_for(id, members)?)))
         })
         .await
     }

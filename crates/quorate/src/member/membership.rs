@@ -144,9 +144,8 @@ impl<M: StateMachine> Member<M> {
         self.until_role(id, |membership| &membership.learners).await
     }
 
-    /// Removes a member, and waits until it has left. It then [ends](Self::ended) by itself. A
-    /// member that removes itself waits only until it has lost its vote, and not at all if it has
-    /// further groups, which it must keep serving until they have moved.
+    /// Removes a member, and waits until it has left, so that it can be switched off. It then
+    /// [ends](Self::ended) by itself. A member may remove itself.
     ///
     /// A member that is down while a further group has no leader, or moves to a member that is
     /// down, only loses its vote in group 0, and the call returns then. It stays
@@ -173,12 +172,12 @@ impl<M: StateMachine> Member<M> {
                 || self.nodes().iter().any(|one| one.0 == it.node);
             is_listed && !process.only_lingers(it.node)
         };
-        let has_no_vote = || {
-            process.group_count() > 1
-                || !first.members().is_voter(process.host.identity.me)
+        // The first group lets a node go only when no further group needs it.
+        let is_out = || {
+            !first.members().contains(process.host.identity.me)
                 || process.ended.error.get().is_some_and(|it| it.kind() == FatalKind::Removed)
         };
-        let has_left = || if id == self.id() { has_no_vote() } else { !known().any(is_in) };
+        let has_left = || if id == self.id() { is_out() } else { !known().any(is_in) };
         let has_left = || has_left().then_some(());
         process.until(process.config.call_timeout(), has_left).await.map_err(Error::after_change)
     }

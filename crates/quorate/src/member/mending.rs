@@ -71,7 +71,8 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::Invalid`] if the group is not lost, another member has its replica, or a
     /// recovery of release 0.4.0 was interrupted; [`Error::OlderRelease`].
     pub async fn give_up_group(&self, id: u64) -> Result<(), Error> {
-        self.change(|| Ok(Change::Group(id, GroupChange::Bootstrap(self.node())))).await
+        let change = Change::Group(id, GroupChange::Bootstrap(self.node()));
+        self.change(|| Ok(self.process().with_base(id, change))).await
     }
 
     pub(super) fn node(&self) -> NodeId {

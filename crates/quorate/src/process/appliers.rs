@@ -77,7 +77,7 @@ impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
         state.is_incomplete.store(true, SeqCst);
         group.changes.fire();
         let queues = group.waiters.take_typed();
-        group.reached.fetch_max(group.replica.status.commit(), SeqCst);
+        group.reached.fetch_max(group.store.past_base(group.replica.status.commit()), SeqCst);
         self.abandon();
         // The next state machine may need what this one holds, such as the lock of its files.
         let _ = catch(|| {

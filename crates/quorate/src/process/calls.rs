@@ -301,7 +301,8 @@ impl Process {
 
 impl Group {
     pub(super) fn standing(&self, seen: &Inspection) -> Standing {
-        Standing { leads: self.is_open() && seen.role == Role::Leader, last: seen.last }
+        let last = self.store.entry_past_base(seen.last);
+        Standing { leads: self.is_open() && seen.role == Role::Leader, last }
     }
 }
 

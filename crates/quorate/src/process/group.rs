@@ -27,6 +27,7 @@ use super::{
     leader::Pause,
     log_budget::LogShare,
     retirement::{Copying, Purpose},
+    room::NewestVoters,
     session_clock::SessionClock,
     shutdown::Shutdown,
     signal::{News, Signal},
@@ -129,6 +130,7 @@ pub(crate) struct Group {
     pub(crate) reserve: Arc<Reserve>,
     /// The room for commands in the logs of a majority of its voters, in bytes.
     pub(super) majority_room: AtomicU64,
+    pub(super) newest_voters: Mutex<NewestVoters>,
     pub(crate) news: Arc<News>,
     pub(crate) shutdown: Arc<Shutdown>,
     /// Fires when its state has changed, and when its state machine or the member has ended.
@@ -192,6 +194,7 @@ impl Group {
             failed_snapshots: FailedSnapshots::default(),
             reserve: Arc::clone(reserve),
             majority_room: AtomicU64::new(u64::MAX),
+            newest_voters: Mutex::default(),
             news: Arc::clone(news),
             shutdown: Arc::clone(shutdown),
             changes: Signal::default(),

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use quorate_host::nanoseconds;
 use quorate_node::PeerMessage;
-use quorate_raft::{GroupId, Message, Mono, NodeId, Term};
+use quorate_raft::{GroupId, Index, Message, Mono, NodeId, Term};
 
 use super::{Group, Process, ReplicaPhase};
 use crate::{
@@ -21,6 +21,8 @@ use crate::{
     codec::{Decoder, Encoder},
     command::DEPLOYS_VERSION,
     replicated::Fingerprint,
+    snapshot::BASE_TERM,
+    startup::PLAUSIBLE_MICROS,
 };
 
 /// The kinds of the service requests with a replica's initial state, and with the leader's answer.
@@ -85,13 +87,14 @@ fn compare(own: Fingerprint, other: Option<Fingerprint>, is_founder: bool) -> Ve
     }
 }
 
-/// The term of a message with the beginning of a log.
-pub(super) fn term_of_first_entries(message: &PeerMessage) -> Option<Term> {
+/// The term of a message that may have the beginning of a log, and the index that it follows.
+pub(super) fn first_entries(message: &PeerMessage) -> Option<(Term, Index)> {
     let PeerMessage::Raft { message: Message::AppendEntries { term, prev, .. }, .. } = message
     else {
         return None;
     };
-    (prev.index.0 == 0).then_some(*term)
+    let may_be_base = prev.term == BASE_TERM && prev.index.0 >= PLAUSIBLE_MICROS.start;
+    (prev.index.0 == 0 || may_be_base).then_some((*term, prev.index))
 }
 
 impl Group {
@@ -150,7 +153,7 @@ impl Process {
     pub(super) fn may_replay(
         &self,
         id: GroupId,
-        term: Term,
+        (term, after): (Term, Index),
         leader: NodeId,
         message: PeerMessage,
     ) -> bool {
@@ -158,7 +161,9 @@ impl Process {
         let mut peers = self.host.admitted_peers().into_iter();
         let answers =
             peers.any(|(node, it)| node == leader && it.command_version >= DEPLOYS_VERSION);
-        if !answers || self.host.identity.me.is_witness() || group.replica.status.applied() > 0 {
+        let is_first = after == group.store.base().index
+            && group.store.past_base(group.replica.status.applied()) == 0;
+        if !answers || self.host.identity.me.is_witness() || !is_first {
             return true;
         }
         let has_failed = group.has_failed();
@@ -196,6 +201,7 @@ impl Process {
         let Some((group, term, other)) = question.filter(leads) else { return };
         let id = group.replica.group.0;
         let voters = self.nodes_of(&group).voters;
+        let has_committed = group.store.past_base(group.replica.status.commit()) > 0;
         let may_replay = match self.judge(&group, term, other, voters.contains(&sender)) {
             None => return,
             Some(Verdict::Snapshot) => return group.cut_log(),
@@ -208,7 +214,7 @@ impl Process {
                 );
                 true
             }
-            Some(Verdict::Differs) if group.replica.status.commit() > 0 => false,
+            Some(Verdict::Differs) if has_committed => false,
             Some(Verdict::Differs) => {
                 let differing = &mut group.initial_state.lock().led.differing;
                 differing.insert(sender);
@@ -220,7 +226,7 @@ impl Process {
         };
         if !may_replay {
             self.counters.state_mismatches.fetch_add(1, Relaxed);
-            if group.replica.status.commit() == 0 {
+            if !has_committed {
                 return group.refuse();
             }
         }

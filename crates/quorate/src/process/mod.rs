@@ -234,6 +234,7 @@ impl Process {
         leader::tend(self, &self.first, &records, self.needs_removed_nodes(&records), &mut 1);
         self.spread_leaders(&records, &groups);
         self.news.signal.fire();
+        self.first.shutdown.note_progress();
         Ok(())
     }
 
@@ -258,6 +259,7 @@ impl Process {
         self.first.shutdown.begin();
         self.first.shutdown.cancel_restores();
         self.ended.happen();
+        self.first.shutdown.note_progress();
         self.news.announce();
         self.groups().iter().for_each(|group| group.changes.fire());
     }

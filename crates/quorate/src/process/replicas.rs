@@ -227,6 +227,23 @@ impl Process {
         }
     }
 
+    /// Gives a base to a `change` that begins the group `id` anew, if the cluster has skipped
+    /// indexes. The old cluster may have had a group of that id, and none of its indexes reached
+    /// those of the first group. A member of release 0.6.0 or earlier could not apply the change.
+    pub(crate) fn with_base(&self, id: u64, change: Change) -> Change {
+        let base = self.first.replica.status.applied();
+        let records = self.records_or_seed();
+        let is_new = self.group(GroupId(id)).is_none()
+            && (records.is_lost(id) || !records.groups.contains_key(&id));
+        self.note_releases();
+        let has_skipped = base >= startup::PLAUSIBLE_MICROS.start;
+        if is_new && has_skipped && !self.has_earlier_release.load(SeqCst) {
+            Change::After(base, change.into())
+        } else {
+            change
+        }
+    }
+
     /// Whether a job is creating the replica of `group`.
     pub(crate) fn is_creating(&self, group: u64) -> bool {
         self.absent.lock().creating.get(&group).is_some_and(Option::is_none)
@@ -247,22 +264,20 @@ impl Process {
         self.place_staged(records, GroupId(id))?;
         let incarnation = records.incarnation(id, self.host.identity.me);
         let first = records.first_membership(id);
+        let base = records.base(id);
         let id = GroupId(id);
         let host = &self.host;
         let number = self.draw()?;
         let fence = &self.router.fence;
         let Group { reader, reserve, shutdown, .. } = &*self.first;
         let shared = Surroundings { host, news: &self.news, reader, fence, reserve, shutdown };
-        let is_alone = first.voters == [host.identity.me].into();
         let (group, _) =
             Group::new(shared, id, incarnation, first, host.make_bare_state(id)?, number)?;
         if group.store.newest_file().is_none() && !host.identity.me.is_witness() {
             group.store.note_unsaved(Unsaved::Awaited)?;
-            if is_alone {
-                startup::begin_late(&self.first, &group.store)?;
-                group.replica.set_applied(group.store.applied().index.0);
-            }
         }
+        group.store.set_base(base)?;
+        group.replica.set_applied(group.store.applied().index.0);
         let behind = Arc::clone(host);
         let added = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {
@@ -387,5 +402,59 @@ impl Group {
 
     pub(crate) fn is_closing(&self) -> bool {
         matches!(*self.phase.lock(), ReplicaPhase::Closing(_))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use quorate_node::PeerInfo;
+    use quorate_raft::NodeId;
+
+    use super::*;
+    use crate::{Config, command::NAMES_VERSION, test_cluster::TestCluster};
+
+    #[test]
+    fn only_a_new_group_gets_a_base_and_only_if_all_members_can_apply_that() {
+        let mut cluster = TestCluster::new(1);
+        let has_base = |cluster: &TestCluster, group| {
+            let change = Change::CreateGroup(group, [1].into());
+            cluster.member(1).process().with_base(group, change.clone()) != change
+        };
+        assert!(!has_base(&cluster, 7));
+        cluster.start_with(1, Config::forcing);
+        cluster.create(7);
+        assert!(!has_base(&cluster, 7) && has_base(&cluster, 8));
+        let member = cluster.member(1);
+        cluster.run(member.add_learner(2, "member:2")).unwrap();
+        let host = &member.process().host;
+        let node = member.process().node_of(2).unwrap();
+        host.admits(node, PeerInfo { command_version: NAMES_VERSION - 1, ..host.peer_info() });
+        cluster.pass(Duration::from_secs(1));
+        assert!(!has_base(&cluster, 8));
+    }
+
+    #[test]
+    fn group_is_counted_even_if_a_founder_is_met_only_during_its_creation() {
+        let mut cluster = TestCluster::with(2, |id, _| {
+            let members = (1..=3).map(|id| (id, format!("member:{id}")));
+            Config::founder("data", id, members)
+                .byte_groups(|_| Ok(crate::test_cluster::Blob::default()))
+        });
+        let member = cluster.member(1);
+        let host = &member.process().host;
+        let mut call = pin!(member.create_group(7, &[1, 2]));
+        let began = host.clock.now();
+        cluster
+            .run(std::future::poll_fn(|context| {
+                if host.clock.elapsed(began) >= Duration::from_secs(1) {
+                    host.admits(NodeId(3), host.peer_info());
+                }
+                call.as_mut().poll(context)
+            }))
+            .unwrap();
+        let placement = &member.process().records().unwrap().placements[&7];
+        assert_eq!((placement.epoch, placement.is_settled), (1, true));
     }
 }

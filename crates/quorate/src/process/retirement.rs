@@ -192,7 +192,7 @@ impl Process {
                 }
                 Err(error) => return Err(error.into()),
             };
-            self.write_copy(group, purpose, base, last)
+            self.write_copy(group, purpose, base, group.store.entry_past_base(last))
         });
         let is_needed = !matches!(purpose, Purpose::End(End::Discarded | End::Replaced))
             && !self.config.groups.keeps_set_aside.is_zero();

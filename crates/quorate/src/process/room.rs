@@ -13,8 +13,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_host::{Inspection, Waiter};
 use quorate_node::{Envelope, PeerMessage};
-use quorate_raft::{Message, Mono, NodeId};
+use quorate_raft::{Membership, Message, Mono, NodeId};
 
 use super::{Group, Process, reports::INTERVAL_NS, stall};
 use crate::{
@@ -56,6 +57,14 @@ pub(super) struct Rooms {
     /// member, however small it is.
     dropped_at: Option<Mono>,
     handed_over_at: Mono,
+}
+
+/// The voters of the newest membership in a replica's log, which count before it is committed. They
+/// are known only while a member is short of room.
+#[derive(Debug, Default)]
+pub(super) struct NewestVoters {
+    voters: BTreeSet<NodeId>,
+    is_asking: bool,
 }
 
 /// The room that a majority of the voters has. `None` stands for a voter that is down. Without a
@@ -177,12 +186,18 @@ impl Process {
             group.retry_snapshot(free_bytes.saturating_sub(reserve.segment_bytes));
             if short.is_empty() {
                 group.majority_room.store(u64::MAX, Relaxed);
+                group.newest_voters.lock().voters.clear();
                 continue;
             }
-            let voters = group.replica.members().voters;
-            let rooms: Vec<_> =
-                voters.iter().map(|it| room_of(self.node_with(group, *it))).collect();
-            group.majority_room.store(room_of_majority(&rooms), Relaxed);
+            let rooms_of = |voters: &BTreeSet<NodeId>| -> Vec<_> {
+                voters.iter().map(|it| room_of(self.node_with(group, *it))).collect()
+            };
+            // The outgoing half of a change that is not committed is the committed voters.
+            let Membership { voters, voters_outgoing, .. } = group.replica.members();
+            let rooms = rooms_of(&voters);
+            let others = [group.newest_voters(), voters_outgoing];
+            let others = others.iter().map(|it| room_of_majority(&rooms_of(it)));
+            group.majority_room.store(others.fold(room_of_majority(&rooms), u64::min), Relaxed);
             if hands_over && group.replica.status.leads().is_some() {
                 // A successor has far more room, so two full members do not take turns.
                 let is_better = |(_, room): &(_, Option<u64>)| room.unwrap_or(0) / 2 > own.bytes;
@@ -223,6 +238,23 @@ impl Process {
 }
 
 impl Group {
+    /// The newest voters as of an earlier call. It has the Raft loop bring them up to date.
+    fn newest_voters(self: &Arc<Self>) -> BTreeSet<NodeId> {
+        let mut newest = self.newest_voters.lock();
+        let voters = newest.voters.clone();
+        let was_asking = std::mem::replace(&mut newest.is_asking, true);
+        drop(newest);
+        if !was_asking {
+            let this = Arc::clone(self);
+            let inspected = move |seen: Result<Inspection, _>| {
+                let voters = seen.into_iter().flat_map(|it| it.voters).collect();
+                *this.newest_voters.lock() = NewestVoters { voters, is_asking: false };
+            };
+            self.replica.inspect(Waiter::Call(Box::new(inspected)));
+        }
+        voters
+    }
+
     /// Whether the log has room for a proposal. A follower counts it when its leader sends it back.
     pub(super) fn admits(&self, bytes: u64, priority: Priority) -> bool {
         if self.reserve.is_ample() || self.replica.status.leads().is_none() {

@@ -15,7 +15,7 @@ use quorate_host::{Clock, Peers, SYSTEM_GROUP, ServiceMessage};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
-use super::{Process, fence::Fence, initial_state::term_of_first_entries};
+use super::{Process, fence::Fence, initial_state::first_entries};
 use crate::replicated::{Records, mix};
 
 /// A group and a peer: as Raft knows them, or as the transport does.
@@ -173,11 +173,11 @@ impl Process {
         mut from: NodeId,
         mut message: PeerMessage,
     ) -> Option<ServiceMessage> {
-        let first = term_of_first_entries(&message).map(|term| (term, from, message.clone()));
+        let first = first_entries(&message).map(|place| (place, from, message.clone()));
         let hand_in = |from, message: PeerMessage| {
             let may_replay = first
                 .zip(message.group())
-                .is_none_or(|((term, node, sent), group)| self.may_replay(group, term, node, sent));
+                .is_none_or(|((at, node, sent), group)| self.may_replay(group, at, node, sent));
             let passes = may_replay && self.has_room_for(&message);
             passes.then(|| self.host.take_peer_message(from, message))?
         };

@@ -1,8 +1,11 @@
 //! The first steps of a stop: new calls are refused, pending commands finish, and restores end.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
-    thread,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+    thread::{self, Thread},
     time::{Duration, Instant},
 };
 
@@ -14,7 +17,6 @@ use crate::Error;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 /// A stop does not wait for a group that has had no leader for this many election timeouts.
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The progress of a member's stop, which all its groups share.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub(crate) struct Shutdown {
     /// Whether no caller is left to take an answer.
     is_abandoned: AtomicBool,
     cancels_restores: AtomicBool,
+    /// The thread that waits for the pending commands.
+    draining: OnceLock<Thread>,
 }
 
 impl Shutdown {
@@ -41,12 +45,22 @@ impl Shutdown {
         self.admitted.fetch_add(1, SeqCst);
         let outcome = (!self.has_begun()).then(queue).ok_or(Error::Stopped);
         self.admitted.fetch_sub(1, SeqCst);
+        self.note_progress();
         outcome
+    }
+
+    /// Has a stop that waits look at the commands again. Each tick calls it too, for those that
+    /// have failed, and for the groups that have no leader.
+    pub(crate) fn note_progress(&self) {
+        if let Some(thread) = self.draining.get() {
+            thread.unpark();
+        }
     }
 
     /// Spares the stop its wait for commands, since the last handle is gone.
     pub(crate) fn abandon_commands(&self) {
         self.is_abandoned.store(true, SeqCst);
+        self.note_progress();
     }
 
     /// Fails the readers of snapshots from now on. The next start restores the snapshot again.
@@ -79,12 +93,13 @@ impl Process {
                 || group.pending_commands() + group.waiters.control.tasks() > 0)
                 && leaderless.is_none_or(|since| self.host.clock.elapsed(since) < leaderless_max)
         };
-        let Shutdown { admitted, is_abandoned, .. } = &*self.first.shutdown;
+        let Shutdown { admitted, is_abandoned, draining, .. } = &*self.first.shutdown;
+        draining.get_or_init(thread::current);
         let is_busy = || admitted.load(SeqCst) > 0 || self.groups().iter().any(|it| may_finish(it));
         let has_callers = || !self.ended.is_over() && !is_abandoned.load(SeqCst);
         let began = Instant::now();
         while has_callers() && is_busy() && began.elapsed() < limit {
-            thread::sleep(DRAIN_POLL_INTERVAL);
+            thread::park_timeout(limit.saturating_sub(began.elapsed()));
         }
     }
 }

@@ -56,7 +56,11 @@ impl Process {
         let Some((index, owner)) = machine.position(Provenance::owner(self, id)) else {
             return Ok(None);
         };
-        check_spare(id, index, Provenance::is_own(self, id, owner), cover(owner))?;
+        let precedes_log = self.group(id).is_some_and(|it| it.store.past_base(index) == 0);
+        let cover = cover(owner);
+        let is_void = precedes_log && matches!(cover, Cover::UpTo(_));
+        let cover = if is_void { Cover::Nothing } else { cover };
+        check_spare(id, index, Provenance::is_own(self, id, owner), cover)?;
         Ok(Some(index))
     }
 
@@ -95,8 +99,8 @@ impl Process {
         self.delete_state(id.0)
     }
 
-    /// Keeps a state on disk that has applied nothing, before a new replica clears its place. It may
-    /// have been put there since the last one ended. It blocks.
+    /// Keeps a state on disk that has applied nothing, before a new replica clears its place. It
+    /// may have been put there since the last one ended. It blocks.
     pub(super) fn keep_unapplied(&self, id: GroupId) -> anyhow::Result<()> {
         // `delete_ended_state` judges a state that cannot be opened.
         let opened =

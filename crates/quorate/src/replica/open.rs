@@ -40,11 +40,12 @@ pub enum Start {
     /// when a majority is permanently lost; commands that never reached this member are lost too.
     /// Members of the old cluster are refused from then on; add new ones.
     ///
-    /// The indexes of all groups go on from the time of day, in microseconds since 1970, so they are
-    /// above those of the old cluster, and of any survivor that was forced earlier.
+    /// The indexes of all groups go on from the time of day, in microseconds since 1970, so they
+    /// are above those of the old cluster, and of any survivor that was forced earlier.
     ///
-    /// The start either forces or fails. It fails with an empty directory, and if the previous start
-    /// had it too and members were added since: an option that is left on never splits a cluster.
+    /// The start either forces or fails. It fails with an empty directory, and if the previous
+    /// start had it too and members were added since: an option that is left on never splits a
+    /// cluster.
     Force,
 }
 

@@ -108,7 +108,7 @@ impl<M: StateMachine> Replicated<M> {
             self.become_file(file)?;
         }
         let group = Arc::clone(&self.state.group);
-        let index = self.applied.index.0.max(self.state.position.lock().on_disk);
+        let index = self.state_index();
         if index > 0 || group.replica.host.identity.me.is_witness() {
             group.begin_with(Beginning::Later(index));
             return Ok(());
@@ -127,6 +127,12 @@ impl<M: StateMachine> Replicated<M> {
         }
         group.begin_with(Beginning::Initial(own));
         Ok(())
+    }
+
+    /// The last entry that has reached the state; 0 if none has.
+    fn state_index(&self) -> u64 {
+        let applied = self.state.group.store.past_base(self.applied.index.0);
+        applied.max(self.state.position.lock().on_disk)
     }
 
     /// Whether this is a founder without entries that is to go on with the state it has saved. Only
@@ -165,9 +171,7 @@ impl<M: StateMachine> Replicated<M> {
     pub(super) fn keep_before_install(&self) -> anyhow::Result<()> {
         let group = &self.state.group;
         let host = &group.replica.host;
-        if self.applied.index.0.max(self.state.position.lock().on_disk) > 0
-            || host.identity.me.is_witness()
-        {
+        if self.state_index() > 0 || host.identity.me.is_witness() {
             return Ok(());
         }
         if let Some(file) = group.store.newest_file().filter(|it| it.is_initial()) {

@@ -29,6 +29,8 @@ const TICKING_TAIL_VERSION: u8 = 7;
 const RAISED_VERSION: u8 = 8;
 /// The polls, and then version 8, 6, 5 or one of the first three. They need command version 7.
 const POLLS_VERSION: u8 = 9;
+/// The bases, and then version 9, 8, 6, 5 or one of the first three. They need command version 8.
+const BASES_VERSION: u8 = 10;
 
 /// Puts `tail` before an encoded state.
 pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
@@ -57,6 +59,9 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
     let has_witness = members.iter().any(|record| record.node.is_witness());
     Encoder::collect(|to| {
+        if !records.bases.is_empty() {
+            to.u8(BASES_VERSION).list(&records.bases, |to, (id, base)| to.u64(*id).u64(*base));
+        }
         if records.polls != Polls::default() {
             records.polls.encode(to.u8(POLLS_VERSION));
         }
@@ -88,6 +93,15 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
+    let Some(fields) = bytes.strip_prefix(&[BASES_VERSION]) else { return decode_polls(bytes) };
+    let (bases, rest) = Decoder::whole(fields, |from| {
+        Some((from.list(|from| Some((from.u64()?, from.u64()?)))?, from.rest()))
+    })
+    .context("the snapshot's first indexes of groups are malformed")?;
+    decode_polls(rest).map(|(records, sessions)| (Records { bases, ..records }, sessions))
+}
+
+fn decode_polls(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     let Some(fields) = bytes.strip_prefix(&[POLLS_VERSION]) else { return decode_raised(bytes) };
     let (polls, rest) = Decoder::whole(fields, |from| Some((Polls::decode(from)?, from.rest())))
         .context("the snapshot's answers of members are malformed")?;
@@ -174,11 +188,6 @@ pub(crate) fn last_tail_command(bytes: &[u8]) -> Option<u64> {
     split_tail(bytes).ok()?.0?.commands.iter().rfind(|it| is_programs(it.1)).map(|it| it.0)
 }
 
-/// As [`initial`], with a tail that says that the group has had no command.
-pub(crate) fn empty_tail() -> Vec<u8> {
-    with_tail(&Tail { state_index: 0, commands: Vec::new() }, &initial())
-}
-
 /// The encoded state of a group without entries.
 pub(crate) fn initial() -> Vec<u8> {
     encode(&Records::default(), &Sessions::default())
@@ -200,6 +209,7 @@ pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::
     records.lineages.clear();
     records.holds.clear();
     records.origins.clear();
+    records.bases.clear();
     records.polls = Polls::default();
     let state = encode(&records, &sessions);
     Ok(tail.map(|tail| with_tail(&tail, &state)).unwrap_or(state))

@@ -155,7 +155,7 @@ impl<M: StateMachine> Replicated<M> {
         let mut this = Self {
             state,
             is_on_disk: on_disk.is_some(),
-            applied: EntryId::default(),
+            applied: store.base(),
             answers: Answers::new(),
             provenance,
             snapshot_count: process.config.snapshot_count / 2,
@@ -230,7 +230,8 @@ impl<M: StateMachine> Replicated<M> {
         tracing::error!(group = group.replica.group.0, error, "the log cannot be cut");
         self.counters.failed_snapshots.fetch_add(1, Relaxed);
         // The first regular snapshot makes up for that of an initial state.
-        group.failed_snapshots.note(self.captured.max(1), cause, error, group.reserve.measure());
+        let index = self.captured.max(group.store.base().index.next().0);
+        group.failed_snapshots.note(index, cause, error, group.reserve.measure());
         group.announce();
         Ok(())
     }
@@ -244,7 +245,8 @@ impl<M: StateMachine> Replicated<M> {
     fn is_requested(&self) -> bool {
         let group = &self.state.group;
         let kept = self.last_tried();
-        let is_wanted = group.snapshot_wanted.load(SeqCst) > kept.0 || group.store.is_damaged();
+        let is_wanted = group.snapshot_wanted.load(SeqCst) > group.store.past_base(kept.0)
+            || group.store.is_damaged();
         is_wanted && self.applied.index > kept
     }
 
@@ -348,6 +350,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             group.announce();
         }
         drop(woken);
+        group.shutdown.note_progress();
         if has_changed {
             group.changes.fire();
         }

@@ -24,6 +24,8 @@ pub(crate) struct Provenance {
     pub(super) owner: u64,
     /// The number that the damaged predecessor gave the state, if this member has one.
     inherited: Option<u64>,
+    /// The index after which the log began.
+    base: u64,
     /// The last index of the log at the start; `None` if a leader may still have to fill it.
     log_end: Option<u64>,
     /// The last index before a forced start, and the one from which the log went on.
@@ -44,7 +46,8 @@ impl Provenance {
     fn of_directory(process: &Process, group: GroupId) -> Self {
         let is_successor = process.local.lock().is_successor;
         let inherited = is_successor.then(|| named(process.host.identity.me, group));
-        Self { group, owner: Self::owner(process, group), inherited, log_end: None, skipped: None }
+        let owner = Self::owner(process, group);
+        Self { group, owner, inherited, base: 0, log_end: None, skipped: None }
     }
 
     pub(crate) fn of(process: &Process, group: &Group) -> Self {
@@ -53,7 +56,8 @@ impl Provenance {
         let is_filling = this.inherited.is_some() && !group.began_as_member.load(SeqCst);
         let log_end = group.log_end.load(SeqCst).max(group.reached.load(SeqCst));
         let skipped = group.store.continues_after().map(|it| (it, group.store.applied().index.0));
-        Self { log_end: (!is_filling).then_some(log_end), skipped, ..this }
+        let base = group.store.base().index.0;
+        Self { base, log_end: (!is_filling).then_some(log_end), skipped, ..this }
     }
 
     /// Whether a state of `group` that has stored `owner` may have been made in this directory.
@@ -74,6 +78,9 @@ impl Provenance {
                 index,
                 "it belongs to another data directory or group",
             ));
+        }
+        if (1..=self.base).contains(&index) {
+            return Err(mismatch(self.group, index, &format!("the log began after {}", self.base)));
         }
         let old_end = self.skipped.filter(|(_, base)| index <= *base).map(|(end, _)| end);
         match old_end.or(self.log_end) {

@@ -230,6 +230,7 @@ impl Records {
             self.end_hold(group);
             self.polls.unmoved.remove(&group);
             self.origins.remove(&group);
+            self.bases.remove(&group);
             self.removed_groups.insert(group);
         }
         Ok(())

@@ -66,6 +66,8 @@ pub(crate) struct Records {
     pub(crate) origins: BTreeMap<u64, Origin>,
     /// The members' answers to holds.
     pub(crate) polls: Polls,
+    /// The index after which a group's first timeline began, if that is not 0.
+    pub(crate) bases: BTreeMap<u64, u64>,
 }
 
 /// A change of the records.
@@ -102,6 +104,9 @@ pub(crate) enum Change {
     CreateCounted(u64, BTreeSet<u64>),
     /// A step of a recovery or removal that the members answer. It needs command version 7.
     Poll(u64, PollChange),
+    /// A change of one group. If it founds the group, or gives up a lost one, the log begins after
+    /// this index. It needs command version 8.
+    After(u64, Box<Self>),
 }
 
 /// Derives a later member's node id from a random number. No store has such an id.
@@ -150,13 +155,26 @@ impl Records {
             *self = seed;
         }
         if let Some(group) = change.group() {
-            return self.change_one_group(group, |records| records.change(change));
+            let runs = |it: &Self| it.groups.contains_key(&group) && !it.is_lost(group);
+            let base = if let Change::After(base, _) = change { Some(base) } else { None };
+            let base = base.filter(|_| !runs(self));
+            self.change_one_group(group, |records| records.change(change))?;
+            if let Some(base) = base.filter(|_| runs(self)) {
+                self.bases.insert(group, base);
+            }
+            return Ok(());
         }
         let mut changed = self.clone();
         changed.change(change)?;
         changed.prune_placements()?;
         *self = changed;
         Ok(())
+    }
+
+    /// The index after which a new replica of `group` begins. A later timeline begins with a
+    /// snapshot instead.
+    pub(crate) fn base(&self, group: u64) -> u64 {
+        self.bases.get(&group).copied().filter(|_| self.lineage(group).timeline == 0).unwrap_or(0)
     }
 
     /// Whether every removed node is still listed.
@@ -206,6 +224,7 @@ impl Records {
             Change::Restore(group, change) => self.change_restore(group, change),
             Change::CreateCounted(group, members) => self.create_counted(group, members),
             Change::Poll(group, change) => self.change_poll(group, change),
+            Change::After(_, change) => self.change(*change),
         }
     }
 
@@ -301,6 +320,7 @@ impl Change {
             Self::Replicas(..) => command::LINEAGE_VERSION,
             Self::Restore(..) | Self::CreateCounted(..) => command::RESTORES_VERSION,
             Self::Poll(..) => command::DEPLOYS_VERSION,
+            Self::After(..) => command::NAMES_VERSION,
         }
     }
 
@@ -323,6 +343,7 @@ impl Change {
             | Self::CreateCounted(group, _)
             | Self::Poll(group, _)
             | Self::Replicas(group, _) => Some(*group),
+            Self::After(_, change) => change.group(),
         }
     }
 
@@ -344,11 +365,19 @@ impl Change {
             Self::Restore(group, change) => change.encode(to.u8(13).u64(*group)),
             Self::CreateCounted(group, members) => to.u8(14).u64(*group).numbers(members),
             Self::Poll(group, change) => change.encode(to.u8(15).u64(*group)),
+            Self::After(base, change) => change.encode(to.u8(16).u64(*base)),
         }
     }
 
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
-        Some(match from.u8()? {
+        match from.u8()? {
+            16 => Some(Self::After(from.u64()?, Self::decode_plain(from.u8()?, from)?.into())),
+            kind => Self::decode_plain(kind, from),
+        }
+    }
+
+    fn decode_plain(kind: u8, from: &mut Decoder<'_>) -> Option<Self> {
+        Some(match kind {
             0 => Self::Add(Record::decode(from)?),
             1 => Self::Promote(from.u64()?),
             2 => Self::Remove(from.node()?),
@@ -389,6 +418,30 @@ mod tests {
         apply(Change::RemoveGroup(1)).unwrap();
         assert_eq!(apply(Change::CreateGroup(1, [1].into())), Err(Error::GroupRemoved));
         assert!(matches!(apply(Change::CreateGroup(1 << 40, [1].into())), Err(Error::Invalid(_))));
+    }
+
+    #[test]
+    fn only_the_change_that_begins_a_group_sets_its_base() {
+        let groups = [(8, [crate::replicated::NOBODY].into())].into();
+        let mut records = Records { members: vec![voter(1)], groups, ..Records::default() };
+        let add = |group| Change::AddGroup(group, [NodeId(1)].into());
+        let give_up = || Change::Group(8, GroupChange::Bootstrap(NodeId(1)));
+        for (base, change, bases) in [
+            (10, Change::CreateGroup(7, [2].into()), [0, 0]),
+            (20, add(7), [20, 0]),
+            (30, add(7), [20, 0]),
+            (40, add(8), [20, 0]),
+            (50, give_up(), [20, 50]),
+            (60, give_up(), [20, 50]),
+            (70, Change::RemoveGroup(7), [0, 50]),
+        ] {
+            let encoded = Encoder::collect(|to| Change::After(base, change.into()).encode(to));
+            let change = Decoder::whole(&encoded, Change::decode).unwrap();
+            let _ = records.apply(Records::default(), change);
+            assert_eq!([7, 8].map(|group| records.base(group)), bases, "{base}");
+        }
+        records.lineages.entry(8).or_default().timeline = 1;
+        assert_eq!(records.base(8), 0);
     }
 
     #[test]

@@ -72,6 +72,8 @@ pub(crate) struct StoredCopy {
     file: Option<Arc<SnapshotFile>>,
     /// Whether the commands follow an initial state that no file holds.
     follows_unsaved: bool,
+    /// The index of the first entry.
+    first: Index,
     entries: Vec<quorate_node::Entry>,
 }
 
@@ -79,6 +81,7 @@ impl StoredCopy {
     /// The newest snapshot of `group`, and its log up to `last`. No state machine is needed. The
     /// log begins after `base`, which counts only if there is no sound snapshot.
     pub(crate) fn of(group: &Group, base: EntryId, last: Index) -> anyhow::Result<Self> {
+        let base = group.store.entry_past_base(base);
         loop {
             let newest = group.store.applied();
             // Before the file, whose arrival ends the record.
@@ -107,10 +110,18 @@ impl StoredCopy {
         file: Option<Arc<SnapshotFile>>,
         last: Index,
     ) -> anyhow::Result<Self> {
-        let range = EntryRange { first: head.applied.index.next(), last };
+        let before = head.applied.index.max(group.store.base().index);
+        let first = before.next();
+        let range = EntryRange { first, last: last.max(before) };
         let entries = (group.reader.read(group.replica.group, range, BACKUP_TAIL_BYTES_MAX))
             .context("the entries that follow the state cannot be saved")?;
-        Ok(Self { head, file, follows_unsaved: false, entries })
+        Ok(Self { head, file, follows_unsaved: false, first, entries })
+    }
+
+    /// Its last entry.
+    fn last(&self) -> EntryId {
+        let last = (self.first.0..).zip(&self.entries).last();
+        last.map_or(self.head.applied, |(at, it)| EntryId { term: it.meta.term, index: Index(at) })
     }
 
     /// The position that the commands follow.
@@ -140,7 +151,7 @@ impl StoredCopy {
     }
 
     fn commands(&self) -> impl Iterator<Item = anyhow::Result<(u64, &[u8], Command<'_>)>> {
-        let entries = (self.head.applied.index.next().0..).zip(&self.entries);
+        let entries = (self.first.0..).zip(&self.entries);
         entries.filter(|(_, entry)| entry.meta.kind == EntryKind::Normal).map(|(index, entry)| {
             let unreadable = || format!("entry {index} can't be read");
             let command = Envelope::open(&entry.payload).with_context(unreadable)?.command;
@@ -194,7 +205,7 @@ impl StoredCopy {
         let nothing = Command::NOTHING.encode();
         let (mut tail, library, state) = self.parts(None)?;
         let end = tail.commands.last().map_or(0, |it| it.0);
-        let last = self.head.applied.index.0 + self.entries.len() as u64;
+        let last = self.last().index.0;
         // The tail tells where the old log ended. An earlier forcing has added nothing to that log.
         if end < last && group.store.forced_after() != Some(end) {
             tail.commands.push((last, &nothing));
@@ -217,9 +228,7 @@ impl StoredCopy {
         if !tail.commands.is_empty() || state.is_none() || tail.state_index < applied.index.0 {
             library = library_state::with_tail(&tail, &library);
         }
-        let index = Index(applied.index.0 + self.entries.len() as u64);
-        let last = self.entries.last().map_or(applied, |it| EntryId { term: it.meta.term, index });
-        let stamp = Some(group.stamp(last, call));
+        let stamp = Some(group.stamp(self.last(), call));
         group.store.back_up(
             path,
             Head { library: library.into(), stamp, ..self.head.clone() },

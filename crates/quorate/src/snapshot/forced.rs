@@ -13,8 +13,8 @@ impl SnapshotFile {
         library_state::last_tail_command(&self.head.library).unwrap_or(0).max(self.head.given)
     }
 
-    /// Whether its tail follows a state that the state machine has: the one that the program passes,
-    /// or one on disk that has applied nothing.
+    /// Whether its tail follows a state that the state machine has: the one that the program
+    /// passes, or one on disk that has applied nothing.
     pub(crate) fn follows_given_state(&self) -> bool {
         !self.has_state
             && self.head.given == 0

@@ -1,7 +1,8 @@
 //! A group's newest snapshot: one file, which a rename replaces.
 //!
-//! Release 0.1.3 kept the first group's snapshot in redb. It moves into the file at the first start.
+//! Release 0.1.3 kept the first group's snapshot in redb. The first start moves it into the file.
 
+mod base;
 mod by_name;
 mod draft;
 mod failure;
@@ -21,7 +22,7 @@ use std::{
     sync::{
         Arc, OnceLock, Weak,
         atomic::{
-            AtomicBool,
+            AtomicBool, AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
@@ -37,17 +38,18 @@ use quorate_host::{Clock, Host, NewestState, Replica, SYSTEM_GROUP, StateSource}
 use quorate_raft::{EntryId, GroupId, NodeId, SnapshotMeta};
 use quorate_vfs::{Open, Vfs};
 
-use self::{
-    by_name::ByName,
-    draft::Temporary,
-    file::{HEAD, PIECES, WITNESS_HEAD},
-};
 pub(crate) use self::{
+    base::BASE_TERM,
     draft::{Draft, Pace, write_frozen},
     failure::{FailedSnapshots, SnapshotFailure},
     file::{Head, SnapshotFile, Stamp},
     link::{link, remove_durably},
     unsaved::Unsaved,
+};
+use self::{
+    by_name::ByName,
+    draft::Temporary,
+    file::{HEAD, PIECES, WITNESS_HEAD},
 };
 use crate::{FrozenState, reserve::Reserve};
 
@@ -143,6 +145,8 @@ pub(crate) struct SnapshotStore {
     /// A simulated disk needs no pauses.
     is_paced: bool,
     newest: ArcSwapOption<SnapshotFile>,
+    /// The index of the replica's [`base`].
+    base: AtomicU64,
     /// Why the group has no snapshot that its log can follow. It then only votes.
     loss: OnceLock<(u64, String)>,
     /// What is known of the initial state, until there is a snapshot.
@@ -199,6 +203,7 @@ impl SnapshotStore {
         let by_name = newest.as_mut().and_then(|file| release(&host.vfs, group, file));
         Ok(Self {
             unsaved: Mutex::new(Unsaved::read(&*host.vfs, &path)?),
+            base: base::read(&*host.vfs, &path)?.into(),
             vfs: Arc::clone(&host.vfs),
             reserve: Arc::clone(reserve),
             node: host.identity.me,
@@ -224,9 +229,10 @@ impl SnapshotStore {
         self.newest_file().filter(|it| !it.is_initial())
     }
 
-    /// The last entry in the newest snapshot.
+    /// The last entry in the newest snapshot, or the base if that has none.
     pub(crate) fn applied(&self) -> EntryId {
-        self.newest.load().as_ref().map_or_default(|file| file.head.applied)
+        let last = self.newest.load().as_ref().map(|file| file.head.applied);
+        last.filter(|it| it.index.0 > 0).unwrap_or_else(|| self.base())
     }
 
     pub(crate) fn state_bytes(&self) -> u64 {
@@ -325,6 +331,8 @@ impl SnapshotStore {
         let is_spare = is_copied && self.loss.get().is_none() && !self.is_damaged();
         self.newest.store(None);
         self.forget_unsaved();
+        // The next replica replaces a base that stays.
+        let _ = self.set_base(0);
         if is_spare {
             return remove_durably(&*self.vfs, &self.path);
         }
@@ -345,7 +353,7 @@ impl SnapshotStore {
 
     fn replace(&self, mut file: SnapshotFile, name: Temporary, pace: Pace) -> anyhow::Result<()> {
         let mut replacing = self.replacing.lock();
-        if file.head.applied.index < self.applied().index {
+        if file.head.applied.index.0 < self.past_base(self.applied().index.0) {
             return Ok(());
         }
         // If the old file was deleted, its readers get an empty one, and never the new one.

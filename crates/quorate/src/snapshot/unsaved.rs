@@ -89,7 +89,7 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Moves the snapshot of an initial state, if there is one, to the [kept](Self::keep_initial) ones.
+    /// Moves the snapshot of an initial state, if any, to the [kept](Self::keep_initial) ones.
     pub(crate) fn forget_initial(&self, host: &Host) -> anyhow::Result<()> {
         if let Some(file) = self.newest_file().filter(|it| it.is_initial()) {
             self.keep_initial(host, &file)?;

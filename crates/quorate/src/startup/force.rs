@@ -11,12 +11,7 @@ use quorate_node::GroupLog;
 use quorate_raft::{EntryId, EntryMeta, Index, Membership, Term};
 
 use super::restore::{PLAUSIBLE_MICROS, UNTIMED_STEP, micros, wall_time};
-use crate::{
-    Config, FatalKind,
-    process::Group,
-    replicated::{StoredCopy, library_state},
-    snapshot::{Head, Pace, SnapshotStore},
-};
+use crate::{Config, FatalKind, process::Group, replicated::StoredCopy, snapshot::Head};
 
 /// Checks that a start does force a cluster if it is asked to, and splits none. It changes nothing.
 pub(super) fn check(config: &Config, opening: &mut HostBuilder) -> anyhow::Result<()> {
@@ -82,16 +77,6 @@ pub(super) fn skip_indexes(group: &Group, log: &GroupLog<EntryMeta>) -> anyhow::
     })?;
     group.replica.set_applied(group.store.applied().index.0);
     Ok(())
-}
-
-/// Gives an empty forced snapshot to a group that begins on this member alone, if the `first` group
-/// has skipped indexes. The old cluster may have had a group of that id.
-pub(crate) fn begin_late(first: &Group, store: &SnapshotStore) -> anyhow::Result<()> {
-    if first.store.applied().index.0 < PLAUSIBLE_MICROS.start {
-        return Ok(());
-    }
-    let head = forced_head(&first.replica.host, EntryId::default());
-    store.save(Head { library: library_state::empty_tail().into(), ..head }, None, Pace::Full)
 }
 
 #[cfg(test)]

@@ -26,11 +26,10 @@ use quorate_vfs::Vfs;
 pub use self::{backup_info::BackupInfo, restore::RestoreOptions};
 pub(crate) use self::{
     bootstrap::{check_bootstrapped_once, mark_bootstrapped_twice},
-    force::begin_late,
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
     local_file::{Incarnation, LocalFile},
-    restore::{backup_file, group_of_file, micros, restore, wall_time},
+    restore::{PLAUSIBLE_MICROS, backup_file, group_of_file, micros, restore, wall_time},
 };
 use crate::{
     Config, FatalKind, StateMachine, Witness, command,
@@ -257,7 +256,7 @@ pub(crate) fn open(
     process.guard().count_start(seed)?;
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
-        group.log_end.store(view.last.index.0, SeqCst);
+        group.log_end.store(group.store.past_base(view.last.index.0), SeqCst);
         let before_change = view.membership_index.map_or(u64::MAX, |it| it.0 - 1);
         group.forced_after.store(group.store.forced_after().unwrap_or(before_change), SeqCst);
         let kept = raft.log_bytes(group.replica.group, group.store.applied().index);

@@ -29,7 +29,7 @@ use crate::{
 
 /// The times that can be a base index: from the year 2005 to 2255. An earlier one is of a clock
 /// that was never set, and a later one is not exact as an `f64`.
-pub(super) const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
+pub(crate) const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
 /// A restore's time that is older than this is taken for that of an earlier restore.
 const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
 /// A restore's time may be this far ahead of an initial member's clock.

@@ -128,6 +128,18 @@ pub(crate) async fn voters<M: StateMachine>(member: &Member<M>, ids: &[u64]) {
     assert_eq!(outcome, Ok(true), "{:?}", member.members());
 }
 
+/// Has a member remove itself, and returns the call once that is recorded.
+pub(crate) async fn begin_own_removal<M: Machine>(
+    member: &Replica<M>,
+) -> tokio::task::JoinHandle<Result<(), quorate::Error>> {
+    let caller = member.clone();
+    let call = tokio::spawn(async move { caller.remove_member(caller.id()).await });
+    let is_recorded = |it: &quorate::MemberDetails| it.role == MemberRole::Leaving;
+    until(async || member.members().iter().filter(|it| it.id == member.id()).any(is_recorded))
+        .await;
+    call
+}
+
 pub(crate) fn metric<M: StateMachine>(member: &Member<M>, name: &str) -> u64 {
     let sample = member.metrics().into_iter().find(|it| it.name == name).unwrap();
     sample.value.to_string().parse().unwrap()

@@ -56,7 +56,7 @@ async fn a_removed_member_stays_until_its_groups_have_other_voters() {
     let second = cluster.start(2);
     voters(&second, &[1, 2]).await;
     second.try_transfer_leader(2).await.unwrap();
-    first.remove_member(1).await.unwrap();
+    let removal = begin_own_removal(&first).await;
     // The leader makes two more steps, between which it could have removed the member.
     second.add_learner(3, cluster.address(3)).await.unwrap();
     let third = cluster.start(3);
@@ -64,7 +64,9 @@ async fn a_removed_member_stays_until_its_groups_have_other_voters() {
     second.promote(3).await.unwrap();
     let oldest = second.members().remove(0);
     assert_eq!((oldest.id, oldest.role), (1, MemberRole::Leaving));
+    assert!(!removal.is_finished());
     let groups = [open(&second).await, open(&third).await];
+    removal.await.unwrap().unwrap();
     first.ended().await;
     voters(&groups[0], &[2, 3]).await;
     voters(&second, &[2, 3]).await;
@@ -89,7 +91,7 @@ async fn removal_waits_until_a_group_has_a_running_majority_without_the_member()
     let groups = [open(&members[0], 7).await, open(&members[1], 7).await];
     add(&groups[0], 0..1).await;
     members[2].try_transfer_leader(3).await.unwrap();
-    members[1].remove_member(2).await.unwrap();
+    let removal = begin_own_removal(&members[1]).await;
     // The leader makes more steps, between which it could have removed the member.
     members[2].add_learner(4, cluster.address(4)).await.unwrap();
     let fourth = cluster.start(4);
@@ -97,7 +99,9 @@ async fn removal_waits_until_a_group_has_a_running_majority_without_the_member()
     members[2].promote(4).await.unwrap();
     assert_eq!(members[2].members()[1].role, MemberRole::Leaving);
     add(&groups[0], 1..2).await;
+    assert!(!removal.is_finished());
     let third = open(&members[2], 7).await;
+    removal.await.unwrap().unwrap();
     assert!(end_of(&members[1]).await.contains("was removed"));
     has(&third, 2).await;
 }

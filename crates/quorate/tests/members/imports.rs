@@ -270,7 +270,8 @@ async fn order_of_an_initial_map_forces_no_snapshot_on_a_restart_or_a_new_member
     config(&cluster, 1).launch(stamped(0)).unwrap().propose(&7).await.unwrap();
     let first = config(&cluster, 1).launch(stamped(0)).unwrap();
     first.add_voter(2, cluster.address(2)).await.unwrap();
-    for member in [config(&cluster, 2).launch(stamped(0)).unwrap(), first.clone()] {
+    // Both run until the end, since the second may have its vote by now.
+    for member in &[config(&cluster, 2).launch(stamped(0)).unwrap(), first] {
         assert_eq!(member.read(|it| (it.lost, it.cache)).await, Ok((7, 77)));
     }
 }

@@ -75,6 +75,23 @@ fn voter_beside_a_full_one_keeps_its_vote() {
 }
 
 #[test]
+fn member_that_fills_up_during_a_change_makes_commands_fail_at_once() {
+    let all = membership(&[1, 2, 3], &[]);
+    let joint = Membership { voters_outgoing: all.voters, ..membership(&[1, 2], &[3]) };
+    for to in [membership(&[1, 2], &[]), joint] {
+        let mut cluster = with_full_second();
+        let replica = Arc::clone(&cluster.member(1).process().first.replica);
+        // The change is in the log, and is not committed.
+        cluster.hang(2, true);
+        let change = MembershipChange { from: replica.members(), to };
+        replica.change_members(change, Waiter::Call(Box::new(drop)));
+        cluster.pass(Duration::from_millis(600));
+        assert_eq!(voters(&cluster, 0), [1, 2, 3]);
+        assert_eq!(cluster.propose(1, &vec![b'_'; 200_000]), Err(Error::DiskFull));
+    }
+}
+
+#[test]
 fn move_waits_for_the_room_of_its_majority() {
     let mut cluster = with_full_second();
     let first = cluster.member(1);
@@ -103,6 +120,39 @@ fn idle_groups_do_not_come_to_depend_on_a_hung_disk() {
     cluster.run(shard.submit(b"+")).unwrap();
     cluster.hang(2, false);
     cluster.until(|it| voters(it, 0) == [1, 2] && voters(it, 7) == [1, 2]);
+}
+
+#[test]
+fn leader_with_a_hung_disk_does_not_count_itself() {
+    let mut cluster = TestCluster::new(3);
+    let second = cluster.member(2);
+    let process = Arc::clone(cluster.member(1).process());
+    let from = process.first.replica.members();
+    let term = process.first.replica.status.leads().unwrap();
+    let targets = vec![Target { node: NodeId(3), goal: Learner, is_final: false }];
+    cluster.hang(1, true);
+    for _ in 0..2 {
+        let first = Arc::clone(&process.first);
+        plan(Arc::clone(&process), first, (term, from.clone()), targets.clone());
+        cluster.pass(Duration::from_millis(200));
+    }
+    let seen = cluster.run(second.process().first.inspect()).unwrap();
+    assert_eq!(seen.voters.len(), 3);
+}
+
+#[test]
+fn probe_proves_nothing_later_in_another_term_or_for_other_targets() {
+    let mut cluster = TestCluster::new(1);
+    let member = cluster.member(1);
+    let mut seen = cluster.run(member.process().first.inspect()).unwrap();
+    let targets = [Target { node: NodeId(3), goal: Learner, is_final: false }];
+    let mut pause = Pause::default();
+    pause.begin_probe(&seen, targets.to_vec(), Mono(0));
+    assert_eq!(pause.proof(&seen, &targets, Mono(PROBE_NS.0 - 1)), (seen.last.index.next(), true));
+    assert_eq!(pause.proof(&seen, &targets, Mono(PROBE_NS.0)), (seen.last.index, false));
+    assert_eq!(pause.proof(&seen, &[], Mono(0)), (Index(0), false));
+    seen.term.0 += 1;
+    assert_eq!(pause.proof(&seen, &targets, Mono(0)), (Index(0), false));
 }
 
 #[test]

@@ -132,10 +132,13 @@ fn has_copy(cluster: &mut TestCluster, is_whole: impl Fn(&[u8]) -> bool) -> bool
 }
 
 /// Returns whether the group was removed or rolled back in the end, and not refused.
-fn live(seed: u64) -> bool {
+fn live(seed: u64, is_forced: bool) -> bool {
     let mut random = SplitMix64::mixed(seed);
     let is_on_disk = random.one_in(2);
     let (mut cluster, world) = start(is_on_disk, 1);
+    if is_forced {
+        cluster.start_with(1, Config::forcing);
+    }
     let member = cluster.member(1);
     let disturb = |cluster: &mut TestCluster, random: &mut SplitMix64| {
         let fault = random.below(6);
@@ -211,8 +214,33 @@ fn live(seed: u64) -> bool {
 
 #[test]
 fn imported_data_is_served_or_copied_whatever_fails() {
-    let outcomes: BTreeSet<_> = (0..quorate_test_support::cases(30, 500)).map(live).collect();
+    let seeds = 0..quorate_test_support::cases(30, 500);
+    let outcomes: BTreeSet<_> = seeds.map(|seed| live(seed, false)).collect();
     assert_eq!(outcomes.len(), 2);
+}
+
+#[test]
+fn imported_data_of_a_group_with_a_base_is_served_or_copied_whatever_fails() {
+    let seeds = 0..quorate_test_support::cases(30, 500);
+    let outcomes: BTreeSet<_> = seeds.map(|seed| live(seed, true)).collect();
+    assert_eq!(outcomes.len(), 2);
+}
+
+#[test]
+fn group_with_a_base_refuses_the_database_of_the_lost_one() {
+    let (mut cluster, world) = start(true, 1);
+    cluster.start_with(1, Config::forcing);
+    cluster.create(7);
+    let shard = replica(&mut cluster, 1, 7).unwrap();
+    cluster.run(shard.propose(&2)).unwrap();
+    cluster.crash(1);
+    // Its index is below the end of the new log.
+    world.lock().databases[&7].lock().1.index = 5;
+    cluster.start(1);
+    assert!(text(&mut cluster, 1, 7).is_none());
+    // Nor does that log stand in for a copy.
+    let member = cluster.member(1);
+    cluster.run(member.remove_group(7)).unwrap_err();
 }
 
 #[test]

@@ -235,6 +235,11 @@ fn fixture_keeps_its_polls_and_removals() {
     for bytes in [&include_bytes!("../../../testdata/library-state-9")[..], &encoded] {
         assert_eq!(library_state::records(bytes).unwrap(), records);
     }
+    records.bases.insert(7, 1 << 50);
+    let encoded = library_state::of_records(&records);
+    for bytes in [&include_bytes!("../../../testdata/library-state-10")[..], &encoded] {
+        assert_eq!(library_state::records(bytes).unwrap(), records);
+    }
     let restored = library_state::for_restore(&encoded, |_| true).unwrap();
     assert_eq!(restored.first(), Some(&1));
 }

@@ -146,6 +146,7 @@ async fn forced_cluster_answers_from_no_group_that_it_lacks() {
     for (group, count) in [(6, 0), (7, 2), (9, 2)] {
         has(&replica(&forced, group).await, count).await;
     }
+    assert!(replica(&forced, 6).await.applied() > 1 << 50);
     // A member that leaves gets entries until it knows that, so it may have the last one too.
     let kept = replica(&forced, 8).await.read(|it| it.0.all.clone()).await.unwrap();
     assert!(kept == [0, 1] || kept == [0, 1, 2], "{kept:?}");

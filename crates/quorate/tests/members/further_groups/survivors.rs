@@ -233,14 +233,15 @@ async fn report_of_a_failed_leader_does_not_cut_off_the_only_voter() {
     add(&replica(&members[2], 7).await, 1..2).await;
     cluster.set_fault(4, 7, true);
     members[0].set_group_members(7, &[4]).await.unwrap();
-    // A removal of itself returns once it is recorded.
-    members[2].remove_member(3).await.unwrap();
+    let removal = crate::cluster::begin_own_removal(&members[2]).await;
     becomes(&members[3], 7, ReplicaState::Failed).await;
     until(async || {
         members[0].members().iter().all(|it| it.id != 3 || it.role != MemberRole::Voter)
     })
     .await;
+    assert!(!removal.is_finished());
     cluster.set_fault(4, 7, false);
+    removal.await.unwrap().unwrap();
     members[3].group_moved(7).await.unwrap();
     has(&replica(&members[3], 7).await, 2).await;
 }
