@@ -355,9 +355,11 @@ async fn late_initial_member_is_not_taken_for_an_older_release() {
         until(async || metric(&first, "quorate_proposals_failed_total") > 0).await;
         start(3)
     };
-    let (answer, created, _third) =
-        tokio::join!(first.propose(&Some(())), first.create_group(7, &[1]), late);
-    assert_eq!((answer, created), (Ok(Some(())), Ok(())));
+    // Only this call makes a proposal before the third member is known.
+    let add = first.add_witness(4, cluster.address(4));
+    let (answer, created, added, _third) =
+        tokio::join!(first.propose(&Some(())), first.create_group(7, &[1]), add, late);
+    assert_eq!((answer, created, added), (Ok(Some(())), Ok(()), Ok(())));
 }
 
 /// A sum whose every function needs a task of the runtime. `apply` first meets the test twice at
