@@ -196,10 +196,11 @@ impl<'de> Visitor<'de> for Release {
 
     fn visit_enum<A: EnumAccess<'de>>(self, from: A) -> Result<Content, A::Error> {
         let (name, from) = from.variant::<String>()?;
-        match self.named(&name).ok_or_else(|| A::Error::custom("unknown variant"))? {
-            unit @ (Content::Unit | Content::Other) => from.unit_variant().map(|()| unit),
-            content => from.newtype_variant_seed(content),
+        let content = self.named(&name).ok_or_else(|| A::Error::custom("unknown variant"))?;
+        if matches!(content, Content::Unit | Content::Other) {
+            return from.unit_variant().map(|()| content);
         }
+        from.newtype_variant_seed(content)
     }
 }
 
