@@ -84,11 +84,36 @@ fn all_bounds_together_fit_any_limit_cores_and_mode() {
         {
             assert!(single < limits.client_bytes_max, "{limit}");
         }
+        assert!(limits.long_reads_max >= 2 && limits.watcher_bytes_max > 1 << 20, "{limit}");
+        let store = config.store_limits;
+        assert!(store.listed_deletions_max * EVENT_BYTES <= store.deletion_part_bytes, "{limit}");
         let node = node(config.cache_budget);
         let sent = node.raft.inflight_bytes_max + node.raft.append_bytes_max;
         assert!(sent <= node.unwritten_bytes_max, "{limit}");
         assert!(config.store_limits.run_bytes_max <= config.cache_budget.memtable, "{limit}");
     }
+}
+
+/// The table in `docs/limits.md`.
+#[test]
+fn sizes_are_those_of_the_manual() {
+    let sizes = [64, 256, 1024, 4096].map(|limit| {
+        let config = ServerConfig::default().within_memory(limit * MIB, 32);
+        let Limits { pool_bytes, connections_max, leases_max, .. } = config.limits;
+        (pool_bytes / MIB, config.client_threads, connections_max, leases_max)
+    });
+    let small = [(13, 2, 243, 7_517), (72, 6, 1_327, 50_693)];
+    let large = [(313, 22, 5_738, 226_320), (1_544, 0, 28_235, 1_122_201)];
+    assert_eq!(sizes[..], [small, large].concat());
+}
+
+#[test]
+fn regions_take_their_part_of_the_budget() {
+    let mut config = ServerConfig::default();
+    let alone = config.clone().within_memory(256 * MIB, 2).cache_budget;
+    config.extensions.set(Mode(Features::default().set(Feature::Regions, true)));
+    let shared = config.within_memory(256 * MIB, 2).cache_budget;
+    assert!(shared.memtable < alone.memtable / 2 && shared.key_cache < alone.key_cache);
 }
 
 #[test]

@@ -227,3 +227,64 @@ fn first_step_of_a_peer_is_stored_at_once() {
     one.guard.greet(TWO);
     assert_eq!(one.said().pop().unwrap().known, with_step(starts(&[7])));
 }
+
+#[test]
+fn adopted_generation_covers_only_the_earlier_steps_of_its_start() {
+    let mut record = Record::default();
+    record.shown.begin(1);
+    let mut later = with_step(starts(&[1, 2]))[1];
+    record.adopt(later);
+    let steps = [0, 1, 2].map(|step| {
+        later.step = step;
+        record.has_reached(later)
+    });
+    assert_eq!(steps, [true, true, false]);
+    assert!(!record.has_reached(starts(&[1, 3])[1]));
+}
+
+#[test]
+fn forgotten_starts_leave_the_file() {
+    let mut record = Record::default();
+    record.shown.peers.insert(TWO, starts(&[7]));
+    record.forget(TWO);
+    assert!(record.has_unwritten);
+}
+
+#[test]
+fn accusation_ends_with_the_next_statement_or_the_membership_of_its_peer() {
+    for is_removed in [false, true] {
+        let vfs = MemoryVfs::new();
+        drop(Guarded::start(&vfs, 1));
+        let mut one = started_after_writes(&vfs);
+        assert!(!one.guard.is_reached());
+        one.hear_process(starts(&[7]), &one.own_starts(&[1, 9]), one.standing());
+        assert!(one.end().is_none() && one.guard.is_reached());
+        assert_eq!(one.guard.left_behind(), [TWO].into());
+        if is_removed {
+            one.guard.state().dispute.lock().retain(&[].into());
+        } else {
+            one.hear_process(starts(&[7]), &[one.shown()], one.standing());
+        }
+        assert_eq!(one.guard.state().dispute.lock().stance(), Stance::default());
+    }
+}
+
+#[test]
+fn known_old_copy_stays_up_for_five_election_timeouts() {
+    let vfs = MemoryVfs::new();
+    let mut one = Guarded::start(&vfs, 1);
+    one.hear(starts(&[7]), one.own_starts(&[1, 2]).pop());
+    assert!(one.end().is_none());
+    one.run_jobs();
+    drop(one);
+    let mut again = Guarded::start(&vfs, 3);
+    again.hear(starts(&[7]), None);
+    let timeout = again.process.host.config.election_timeout;
+    for time in [timeout * 4, Duration::ZERO, Duration::ZERO] {
+        again.tick_after(time);
+        again.run_jobs();
+        assert!(again.end().is_none());
+    }
+    assert!(again.guard.why_without_vote().unwrap().ends_with("or all voters run"));
+    assert!(again.end_in_time().is_some());
+}
