@@ -196,7 +196,7 @@ impl<'r> Input<'r> {
     #[inline]
     pub(super) fn take_key(&self, fields: Names, next: &mut usize) -> io::Result<Option<Name>> {
         let window = &mut *self.window.borrow_mut();
-        if let [0xd9, ..32, ..] = window.unread()
+        if let [0xd9, 0..32, ..] = window.unread()
             && let Some((name, length)) = token::string(window.unread())
             && let Some(field) = fields.get(*next).filter(|it| it.as_bytes() == name)
         {
