@@ -82,15 +82,15 @@ pub(super) fn write_header(to: &mut Vec<u8>, is_map: bool, length: usize) {
 #[inline]
 pub(super) fn is_marked(bytes: &[u8]) -> bool {
     let first = match bytes {
-        [0xdc | 0xde, 0, ..16, ..]
+        [0xdc | 0xde, 0, 0..16, ..]
         | [0xdd | 0xdf, 0, 0, ..]
         | [0xcf, 0, 0, 0, 0, ..]
-        | [0xd3, ..0x80, ..]
+        | [0xd3, 0..0x80, ..]
         | [0xd3, 0xff, 0xff, 0xff, 0xff, 0x80..=0xff, ..] => return true,
         [0x80..0x90, key @ ..] | [0xde, _, _, key @ ..] => key,
         _ => bytes,
     };
-    matches!(first, [0xd9, ..32, ..] | [0xda, 0, ..] | [0xdb | 0xc9, 0, 0, ..])
+    matches!(first, [0xd9, 0..32, ..] | [0xda, 0, ..] | [0xdb | 0xc9, 0, 0, ..])
 }
 
 /// Stamps the value from `at` on, if it is an array or a map with parts, and has a wider header.
@@ -116,7 +116,7 @@ pub(super) fn stamped_integer(bytes: &[u8]) -> Option<Vec<u8>> {
 fn integer(bytes: &[u8]) -> Option<i128> {
     let (first, rest): (i128, _) = match bytes {
         [0xcc..=0xcf, rest @ ..] => (0, rest),
-        [first @ (..0x80 | 0xe0..), rest @ ..] | [0xd0..=0xd3, first, rest @ ..] => {
+        [first @ (0..0x80 | 0xe0..=0xff), rest @ ..] | [0xd0..=0xd3, first, rest @ ..] => {
             (first.cast_signed().into(), rest)
         }
         _ => return None,
@@ -258,7 +258,7 @@ pub(super) fn write_variant(to: &mut Vec<u8>, name: &str) {
 /// Whether the marked name at the start of `bytes` is that of a variant. From 32 bytes on, the
 /// name of a field has the same prefix.
 pub(super) fn is_variant(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xdb, 0, 0, 0, ..32, ..])
+    matches!(bytes, [0xdb, 0, 0, 0, 0..32, ..])
 }
 
 /// The type of the extension that tells a tally of a skipped field. It is never stored.
