@@ -118,6 +118,8 @@ enum Role {
     Any,
     /// A set, which drops an item that it has already.
     Set,
+    /// A map, which drops the value of a key that comes again.
+    Map,
     Other,
 }
 
@@ -176,8 +178,8 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, 'de, T> {
     }
 
     forward_compounds! {
-        deserialize_map() deserialize_tuple(len: usize)
-        deserialize_unit_struct(name: Name) deserialize_tuple_struct(name: Name, len: usize)
+        deserialize_tuple(len: usize) deserialize_unit_struct(name: Name)
+        deserialize_tuple_struct(name: Name, len: usize)
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
@@ -195,6 +197,11 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, 'de, T> {
         self.inner.deserialize_seq(Adapter { role, ..self.input.wrap(visitor) })
     }
 
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        let visitor = Adapter { role: Role::Map, ..self.input.wrap(visitor) };
+        self.input.expect_distinct(|| self.inner.deserialize_map(visitor))
+    }
+
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         name: Name,
@@ -202,7 +209,12 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, 'de, T> {
         visitor: V,
     ) -> Result<V::Value, T::Error> {
         self.input.expect_variant(variants);
-        self.inner.deserialize_enum(name, variants, self.input.wrap(visitor))
+        let is_key = self.input.is_at_named_key();
+        let variant = self.inner.deserialize_enum(name, variants, self.input.wrap(visitor))?;
+        if is_key {
+            self.input.note_key(&variant);
+        }
+        Ok(variant)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -306,7 +318,7 @@ impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, 'de, T> {
         match role {
             Role::Set => return input.expect_distinct(visit),
             Role::Struct(..) => input.note_unnamed(),
-            Role::Any | Role::Other => {}
+            Role::Any | Role::Map | Role::Other => {}
         }
         visit()
     }
@@ -365,7 +377,14 @@ impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, 'de, T> {
             Role::Struct(fields, next) => {
                 self.inner.next_key_seed(Key { seed, input, fields, next })
             }
-            Role::Any | Role::Set | Role::Other => self.inner.next_key_seed(input.wrap(seed)),
+            // After the last entry, the next value is not this map's.
+            Role::Map if self.inner.size_hint() != Some(0) => {
+                input.key_at.set(Some(input.window.borrow().offset()));
+                self.inner.next_key_seed(input.wrap(seed))
+            }
+            Role::Any | Role::Set | Role::Map | Role::Other => {
+                self.inner.next_key_seed(input.wrap(seed))
+            }
         }
     }
 

@@ -49,6 +49,7 @@ pub(super) struct Encoder<'w> {
     pub(super) names: Vec<u64>,
     /// Whether it has written [`SOME_NIL`], which release 0.1.4 cannot decode.
     pub(super) has_extension: bool,
+    /// Whether it has written a field, or an empty collection, which a struct may read too.
     pub(super) has_fields: bool,
     pub(super) has_skipped: bool,
     layout: Layout,
@@ -216,6 +217,7 @@ impl<'w> Encoder<'w> {
         if self.depth > VALUE_DEPTH_MAX {
             return Err(self.too_deep());
         }
+        self.has_fields |= length.is_none_or(|it| it == 0);
         let outer = self.place;
         let is_type = !name.is_empty() || is_map && length.is_none();
         let base = if self.collects_names { self.base(is_type.then_some(name), levels) } else { 0 };

@@ -5,7 +5,9 @@ use std::{
     borrow::Cow,
     cell::{Cell, RefCell},
     collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     io::{self, Read},
+    mem::discriminant,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
@@ -15,7 +17,7 @@ use super::{
     encode::{Encoder, Layout},
     loss::{Audit, Edit},
     tally::Tally,
-    token::{self, Short, Token},
+    token::{self, Kind, Short, Token},
 };
 use crate::{BoxError, machine::dropping};
 
@@ -47,7 +49,9 @@ pub(super) struct Input<'r> {
     pub(super) is_buffering: Cell<bool>,
     /// The offset after the last key of a struct with a flattened field.
     pub(super) flat_key_end: Cell<Option<usize>>,
-    /// The hashes of the items of the sets that are being read.
+    /// The offset of the last key of a map.
+    pub(super) key_at: Cell<Option<usize>>,
+    /// The hashes of the items of the set that is being read, or of the variants that key the map.
     items: RefCell<Vec<u64>>,
     /// The last key of a struct, if the struct does not declare it.
     undeclared: Cell<Option<Undeclared>>,
@@ -139,6 +143,7 @@ impl<'r> Input<'r> {
             has_excused: false,
             is_buffering: false.into(),
             flat_key_end: None.into(),
+            key_at: None.into(),
             items: RefCell::default(),
             undeclared: None.into(),
             ignored: RefCell::default(),
@@ -307,16 +312,29 @@ impl<'r> Input<'r> {
         }
     }
 
-    /// Calls `read_set`, and notes it if that has [noted](Self::note_item) an item twice.
-    pub(super) fn expect_distinct<T>(&self, read_set: impl FnOnce() -> T) -> T {
+    /// Calls `read`, and notes it if that has met an [item](Self::note_item) or a
+    /// [key](Self::note_key) twice.
+    pub(super) fn expect_distinct<T>(&self, read: impl FnOnce() -> T) -> T {
         let outer = self.items.take();
-        let set = read_set();
+        let collection = read();
         let mut items = self.items.replace(outer);
         items.sort_unstable();
         if !items.is_sorted_by(|a, b| a < b) {
             self.note_loss();
         }
-        set
+        collection
+    }
+
+    /// Whether the next value is the key of a map, and a name.
+    pub(super) fn is_at_named_key(&self) -> bool {
+        let window = self.window.borrow();
+        self.key_at.get() == Some(window.offset()) && Kind::of(window.unread()) == Kind::Text
+    }
+
+    /// Notes the unit variant that keys an entry. Two names may be aliases of one.
+    pub(super) fn note_key<T>(&self, variant: &T) {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(discriminant(variant));
+        self.items.borrow_mut().push(hash);
     }
 
     /// Notes that the next value is an item of a set.
@@ -379,8 +397,9 @@ impl<'r> Input<'r> {
         let encoder = Encoder::new(layout).noting_skips(tally.has_marks);
         let written = encoder.streaming(&mut tally).write(value).map(drop);
         if !tally.has_marks {
-            self.has_excused = tally.paths.iter().any(|it| it.change.is_converted());
-            if written.is_err() || self.has_excused || tally.has_lost_string() {
+            let is_converted = tally.paths.iter().any(|it| it.change.is_converted());
+            self.has_excused = is_converted || tally.has_new_struct();
+            if written.is_err() || is_converted || tally.has_lost_string() {
                 dropping::note_loss();
             }
             return Ok(());
@@ -391,7 +410,7 @@ impl<'r> Input<'r> {
             Some(Input::of(&bytes).decode_unchecked::<T>(levels).is_ok())
         };
         let audit = Audit { tally: &tally, ignored: self.ignored.get_mut(), accepts: &accepts };
-        self.has_excused = audit.run()?;
+        self.has_excused = audit.run()? || tally.has_new_struct();
         Ok(())
     }
 }

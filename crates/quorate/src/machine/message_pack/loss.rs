@@ -3,7 +3,7 @@
 //! Each name of the input must come back at its path. Three things excuse one that does not:
 //!
 //! - Another name beside it has gained just its values, as with `alias`.
-//! - The type has skipped it, and so knows it.
+//! - Every struct at its path has written or skipped it, and so knows it.
 //! - Its value is empty, and either the type reads the name, or no field beside it has gained a
 //!   value that may stand in its place.
 
@@ -87,6 +87,10 @@ impl Joined<'_> {
         self.0.iter().map(|it| it.change).fold(Change::default(), Change::plus)
     }
 
+    fn sum(&self, count: fn(&Path) -> i64) -> i64 {
+        self.0.iter().copied().map(count).sum()
+    }
+
     fn is_variant(&self) -> bool {
         self.0.iter().any(|it| it.is_variant)
     }
@@ -137,13 +141,17 @@ impl<'a> Audit<'a> {
             !lost.is_empty() || is_untagged && others.iter().any(|(_, it)| it.change().names > 0);
         let mut empty = Vec::new();
         for (name, path) in lost {
-            let Change { names, skipped, not_nil, .. } = path.change();
+            let not_nil = path.change().not_nil;
             let is_ignored = self.ignored.contains(name);
             let is_plain = path.0.iter().all(|it| it.inner.is_empty());
-            let is_skipped = !is_ignored && is_plain && names + skipped >= 0;
+            let is_known = path.sum(|it| it.knowing_structs) >= outer.sum(|it| it.structs).max(1);
+            if is_known && !is_ignored && is_plain && !path.is_variant() {
+                self.check(&path, is_exact)?;
+                continue;
+            }
             // A variant that is now read as a string leaves the sum as it is.
             let is_text_now = path.is_variant() && is_plain && not_nil == 0 && change.sum == 0;
-            if is_skipped || is_text_now && !is_untagged {
+            if is_text_now && !is_untagged {
                 continue;
             }
             let is_empty = !self.any(&path, |it| it.filled < 0);

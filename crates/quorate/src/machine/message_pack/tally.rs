@@ -29,12 +29,12 @@ pub(super) struct Change {
     pub(super) not_nil: i64,
     /// The values that are not empty, apart from what their fields hold.
     pub(super) filled: i64,
-    /// How often the type has skipped the field, and so knows it.
-    pub(super) skipped: i64,
     pub(super) integers: i64,
     pub(super) floats: i64,
     /// The floats of 64 bits.
     pub(super) doubles: i64,
+    /// The maps and structs.
+    pub(super) maps: i64,
     /// The items of lists and tuples, the bytes of byte strings, and the entries of maps.
     pub(super) items: i64,
     /// The sum of the hashes of the values that have no parts and are not empty.
@@ -52,10 +52,10 @@ impl Change {
             names: self.names + other.names,
             not_nil: self.not_nil + other.not_nil,
             filled: self.filled + other.filled,
-            skipped: self.skipped + other.skipped,
             integers: self.integers + other.integers,
             floats: self.floats + other.floats,
             doubles: self.doubles + other.doubles,
+            maps: self.maps + other.maps,
             items: self.items + other.items,
             sum: self.sum.wrapping_add(other.sum),
         }
@@ -72,6 +72,10 @@ pub(super) struct Path {
     pub(super) is_untagged: bool,
     /// The offset at which the second stream first has its name.
     pub(super) at: Option<usize>,
+    /// The structs of the second stream that are the value at this path.
+    pub(super) structs: i64,
+    /// Those around this path that have written or skipped its name, and so know it.
+    pub(super) knowing_structs: i64,
     /// For a variant, the change in the number of structs that begin with it, as with their tag.
     pub(super) tagged: i64,
     /// For a field, the change in its values that are not empty, by the path of its struct's tag.
@@ -178,7 +182,7 @@ impl Tally {
     fn skip(&mut self, depth: usize, name: &[u8]) {
         self.open.truncate(depth);
         let path = self.path(self.open.last().map_or(ROOT, |it| it.path), name);
-        self.update(path, |it| it.change.skipped += 1);
+        self.update(path, |it| it.knowing_structs += 1);
     }
 
     /// Counts the name at `offset`, and returns its path.
@@ -188,6 +192,7 @@ impl Tally {
         let path = self.path(outer, name);
         self.update(path, |it| {
             it.change.names += sign;
+            it.knowing_structs += sign.max(0);
             it.is_variant |= is_variant;
             it.at = it.at.or((sign > 0).then_some(offset));
         });
@@ -231,12 +236,14 @@ impl Tally {
                 self.update(path, |it| {
                     it.change.filled += sign * i64::from(is_first);
                     it.change.items += sign;
+                    it.structs -= sign.max(0) * i64::from(is_first);
                 });
             }
         }
         let kind = Kind::of(bytes);
         self.update(path, |it| {
             it.is_untagged |= is_untagged;
+            it.structs += sign.max(0) * i64::from(kind == Kind::Map);
             if let Some(tag) = tag {
                 *it.filled_by_tag.entry(tag).or_default() += sign;
             }
@@ -248,6 +255,7 @@ impl Tally {
             change.integers += sign * i64::from(matches!(kind, Kind::Natural | Kind::Negative));
             change.floats += sign * i64::from(kind == Kind::Float);
             change.doubles += sign * i64::from(matches!(bytes, [0xcb, ..]));
+            change.maps += sign * i64::from(kind == Kind::Map);
             change.items += sign * items(token, bytes);
             change.sum = change.sum.wrapping_add(hash.wrapping_mul(sign.cast_unsigned()));
         });
@@ -266,8 +274,9 @@ impl Tally {
             Token::Field { name, .. } => {
                 let variant = self.name(path, name, offset, true);
                 self.update(variant, |it| it.change.filled += sign);
+                // The keys of a map have another mark, and may come in any order.
                 if let Some(open) = self.open.last_mut()
-                    && field.is_some()
+                    && field.is_some_and(|(_, is_set)| !is_set)
                     && open.fields == 1
                 {
                     open.tag = Some(variant);
@@ -276,6 +285,11 @@ impl Tally {
             }
             Token::Text(_) | Token::Scalar { .. } => {}
         }
+    }
+
+    /// Whether an untagged enum has read another kind of value as a struct.
+    pub(super) fn has_new_struct(&self) -> bool {
+        self.paths.iter().any(|it| it.is_untagged && it.change.maps > 0)
     }
 
     /// Whether some string has become rarer. Without marks, any string may be a field's name.

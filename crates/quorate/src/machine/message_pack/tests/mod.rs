@@ -7,6 +7,7 @@ use super::*;
 use crate::machine::{TooDeep, dropping};
 
 mod releases;
+mod siblings;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Newtype(Option<()>);

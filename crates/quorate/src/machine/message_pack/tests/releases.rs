@@ -197,6 +197,51 @@ fn release_may_begin_to_skip_a_default() {
 }
 
 #[test]
+fn skipped_field_hides_no_change_of_another_value() {
+    types! {
+        struct Rounding { #[serde(default, skip_serializing_if = "Option::is_none")] held: Option<f32> }
+        struct Set { #[serde(default, skip_serializing_if = "BTreeSet::is_empty")] held: BTreeSet<u8> }
+    }
+    for (number, is_read) in [(0.5, true), (0.1, false)] {
+        let list = [None, Some(number)].map(|held: Option<f64>| Holder { held });
+        assert_eq!(reads::<Vec<Rounding>>(&list), is_read);
+    }
+    for (items, is_read) in [(vec![1, 2], true), (vec![1, 1], false)] {
+        assert_eq!(reads::<Vec<Set>>(&[vec![], items].map(|held| Holder { held })), is_read);
+    }
+}
+
+#[test]
+fn alias_merges_no_entries_of_a_map() {
+    types! {
+        #[derive(PartialEq, Eq, PartialOrd, Ord)] enum Merged { #[serde(alias = "Paid")] Open }
+    }
+    let both = BTreeMap::from([(Later::Open, 7), (Later::Paid, 5)]);
+    assert!(!reads_anywhere::<Holder<BTreeMap<Merged, u8>>>(&Holder { held: &both }));
+    assert!(reads_anywhere::<Holder<BTreeMap<Aliased, u8>>>(&Holder { held: &both }));
+    decode::<BTreeMap<Merged, u8>>(&rmp_serde::to_vec(&both).unwrap()).unwrap();
+    assert!(dropping::take_loss());
+    let followed = (&both, Later::Paid, Later::Paid);
+    decode::<(BTreeMap<Later, u8>, Later, Later)>(&rmp_serde::to_vec(&followed).unwrap()).unwrap();
+    assert!(!dropping::take_loss());
+}
+
+#[test]
+fn empty_list_is_not_written_for_an_untagged_enum_that_reads_it_as_a_struct() {
+    types! {
+        struct Filter { #[serde(default, skip_serializing_if = "Option::is_none")] max: Option<u8> }
+        #[serde(untagged)] enum Filters { One(Filter), Many(Vec<Filter>) }
+    }
+    for (many, is_written) in [(vec![], false), (vec![Filter { max: Some(1) }], true)] {
+        let value = Filters::Many(many);
+        assert_eq!(MessagePack::encode_for_log(&value, false).is_ok(), is_written);
+        assert_eq!(MessagePack::encode(&value).is_ok(), is_written);
+        assert_eq!(MessagePack::encode(&vec![value]).is_ok(), is_written);
+    }
+    dropping::take_loss();
+}
+
+#[test]
 fn names_tell_paths_and_kinds_apart() {
     fn is_new<T: Serialize + DeserializeOwned>(seen: &T, next: &T) -> bool {
         let names = |it| MessagePack::encode_for_log(it, false).unwrap().names;
