@@ -347,4 +347,50 @@ mod tests {
             assert_eq!(member.process().has_earlier_release.load(Relaxed), is_earlier);
         }
     }
+
+    #[test]
+    fn verdicts_are_forgotten_when_a_peer_that_missed_one_is_heard() {
+        let cluster = TestCluster::new(2);
+        let member = cluster.member(1);
+        let process = member.process();
+        let [silent, other] = [NodeId(8), NodeId(9)];
+        let mut vetting = process.vetting.lock();
+        vetting.vetted.insert(GroupId(0), [1].into());
+        vetting.silent.insert(silent);
+        vetting.unsure.insert(silent);
+        drop(vetting);
+        for (peer, is_vetted) in [(other, true), (silent, false)] {
+            process.heard_from(peer);
+            assert_eq!(process.is_vetted(GroupId(0), 1, &[1]), is_vetted);
+            assert_eq!(process.vetting.lock().silent.contains(&silent), is_vetted);
+        }
+    }
+
+    #[test]
+    fn verdict_on_an_earlier_question_counts_for_nothing() {
+        let mut cluster = TestCluster::new(2);
+        cluster.crash(2);
+        let member = cluster.member(1);
+        let process = member.process();
+        let id = GroupId(0);
+        let (verdict, verdicts) = std::sync::mpsc::channel();
+        let ask = |name| {
+            let verdict = verdict.clone();
+            let release = move |it: Result<&[u8], _>| _ = verdict.send(it.map(drop));
+            process.vet(&process.first, vec![0], vec![name], Box::new(release)).unwrap();
+            process.vetting.lock().queues[&id].question.as_ref().unwrap().number
+        };
+        let accept = |number| {
+            process.take_verdict(
+                NodeId(2),
+                number,
+                &Encoder::collect(|to| to.u8(VERDICT).u64(0).u8(1)),
+            );
+            verdicts.try_recv().ok()
+        };
+        let first = ask(1);
+        assert_eq!(accept(first), Some(Ok(())));
+        let second = ask(2);
+        assert_eq!([accept(first), accept(second)], [None, Some(Ok(()))]);
+    }
 }

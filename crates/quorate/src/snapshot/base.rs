@@ -93,4 +93,15 @@ mod tests {
             assert_eq!(read(&vfs, snapshot).unwrap(), base);
         }
     }
+
+    #[test]
+    fn base_is_stored_and_removed() {
+        let cluster = crate::test_cluster::TestCluster::new(1);
+        let member = cluster.member(1);
+        let store = &member.process().first.store;
+        for base in [5, 0] {
+            store.set_base(base).unwrap();
+            assert_eq!(read(&*store.vfs, &store.path).unwrap(), base);
+        }
+    }
 }

@@ -404,3 +404,17 @@ fn new_replica_gets_the_last_good_snapshot_while_later_ones_fail() {
     cluster.run(member.group_moved(7)).unwrap();
     assert_eq!(text(&mut cluster, 2, 7), Some([imported(), vec![1, 2]].concat()));
 }
+
+#[test]
+fn database_that_cannot_be_copied_is_not_overwritten() {
+    let (mut cluster, world) = start(true, 1);
+    let late = world.lock().databases.remove(&7).unwrap();
+    cluster.create(7);
+    text(&mut cluster, 1, 7).unwrap();
+    world.lock().databases.insert(7, Arc::clone(&late));
+    world.lock().snapshot_fails = true;
+    cluster.start(1);
+    let member = cluster.member(1);
+    cluster.until(|_| member.group_status(7).is_some_and(|it| it.failure.is_some()));
+    assert_eq!(late.lock().0, imported());
+}

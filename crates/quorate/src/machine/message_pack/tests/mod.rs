@@ -352,3 +352,35 @@ fn earlier_releases_refuse_the_extension() {
     assert!(encoded.has_extension);
     assert!(rmp_serde::from_slice::<Option<Value>>(&encoded.bytes).is_err());
 }
+
+#[test]
+fn wide_state_is_not_too_deep_and_is_streamed_in_pieces() {
+    struct Pieces(Vec<usize>);
+    impl std::io::Write for Pieces {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.push(bytes.len());
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    let unmeasured = Flat { inner: BTreeMap::from([("key", 1)]) };
+    let state = (unmeasured, vec![Some("0123456789"); 20_000]);
+    let mut pieces = Pieces(Vec::new());
+    Encoder::new(Layout::Marked).streaming(&mut pieces).write(&state).unwrap();
+    assert!(pieces.0.len() == 4 && pieces.0.iter().all(|it| *it < 65 << 10), "{:?}", pieces.0);
+}
+
+#[test]
+fn deep_tree_has_few_paths() {
+    #[derive(Serialize)]
+    struct Link {
+        next: Option<Box<Self>>,
+    }
+    let chain = (0..100).fold(Link { next: None }, |it, _| Link { next: Some(it.into()) });
+    let mut tally = tally::Tally::new();
+    tally.feed(&to_vec(&chain, Layout::Marked).unwrap());
+    assert_eq!(tally.paths.len(), 12);
+}
