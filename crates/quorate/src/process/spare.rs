@@ -44,6 +44,60 @@ fn check_spare(group: GroupId, index: u64, is_own: bool, cover: Cover) -> anyhow
     )))
 }
 
+/// What a start knows of a state on disk, and of the snapshot file that may replace it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Opening {
+    has_applied: bool,
+    has_owner: bool,
+    is_own: bool,
+    /// The replica follows an earlier one of its group.
+    is_successor: bool,
+    has_factory: bool,
+    has_set_aside: bool,
+    /// An earlier attempt has left its mark, which a state that stores no owner could not show.
+    is_repeated: bool,
+    /// The file has more than commands.
+    file_has_state: bool,
+    /// It has come from a leader, or from a forced start.
+    is_installed: bool,
+    /// It is that of a forced start, and its commands continue the state.
+    is_forced: bool,
+}
+
+/// What becomes of that state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    GoesOn,
+    /// The installation of a leader's snapshot was interrupted, and is repeated.
+    Outdated,
+    /// It must be spare under `cover`, unless it is meant to be replaced.
+    Replaced {
+        cover: Option<Cover>,
+        is_copied: bool,
+    },
+}
+
+impl Opening {
+    fn fate(self) -> Fate {
+        if self.is_forced && (self.has_applied || !self.file_has_state) {
+            return Fate::GoesOn;
+        }
+        if self.file_has_state && self.is_installed && self.is_own && !self.is_forced {
+            return Fate::Outdated;
+        }
+        // `Start::Restore` and a leader's snapshot are meant to replace whatever is on disk.
+        let is_meant = self.file_has_state && (!self.is_successor || self.is_installed);
+        // Any other state must be left from a predecessor, a trial or an earlier attempt.
+        let is_leftover = self.has_owner
+            || self.is_repeated
+            || (self.is_successor && self.has_factory)
+            || (self.file_has_state && self.has_set_aside);
+        let cover = if is_leftover { Cover::Leftover } else { Cover::Nothing };
+        let is_copied = self.file_has_state && !self.is_repeated && (is_meant || !self.has_applied);
+        Fate::Replaced { cover: (!is_meant).then_some(cover), is_copied }
+    }
+}
+
 impl Process {
     /// Checks that the state of `machine` may be overwritten or deleted. Returns its index, or
     /// `None` if it is not on disk.
@@ -159,32 +213,29 @@ impl Process {
             group.began_with_leftover.store(true, SeqCst);
             return Ok(());
         };
-        let continues = group.store.continues_after().is_some();
-        if continues && (index > 0 || !file.has_state) {
-            return provenance.check_start(index, owner);
-        }
-        // The installation of a leader's snapshot was interrupted.
-        if file.has_state && file.head.installed.is_some() && is_own && !continues {
-            return Ok(());
-        }
-        // A state that stores no owner cannot show that it is from an earlier attempt, so a file
-        // marks the first one.
         let mark = snapshot::restoring_path(&self.host, id);
-        let is_repeated = set_aside::exists(&self.host, &mark);
-        // `Start::Restore` and a leader's snapshot are meant to replace whatever is on disk.
-        let is_meant = file.has_state && (group.incarnation == 0 || file.head.installed.is_some());
-        if !is_meant {
-            // The state must be left from a predecessor, a trial or an earlier attempt.
-            let is_leftover = owner != 0
-                || is_repeated
-                || (group.incarnation > 0 && self.config.groups.factory.is_some())
-                || (file.has_state && self.has_set_aside(id));
-            let cover = if is_leftover { Cover::Leftover } else { Cover::Nothing };
-            let checked = check_spare(id, index, is_own, cover);
-            checked
+        let opening = Opening {
+            has_applied: index > 0,
+            has_owner: owner != 0,
+            is_own,
+            is_successor: group.incarnation > 0,
+            has_factory: self.config.groups.factory.is_some(),
+            has_set_aside: self.has_set_aside(id),
+            is_repeated: set_aside::exists(&self.host, &mark),
+            file_has_state: file.has_state,
+            is_installed: file.head.installed.is_some(),
+            is_forced: group.store.continues_after().is_some(),
+        };
+        let (cover, is_copied) = match opening.fate() {
+            Fate::GoesOn => return provenance.check_start(index, owner),
+            Fate::Outdated => return Ok(()),
+            Fate::Replaced { cover, is_copied } => (cover, is_copied),
+        };
+        if let Some(cover) = cover {
+            check_spare(id, index, is_own, cover)
                 .map_err(|it| if file.has_state { it } else { loading::not_empty(id, index) })?;
         }
-        if file.has_state && !is_repeated && (is_meant || index == 0) {
+        if is_copied {
             keep()?;
         }
         Ok(write_durably(&*self.host.vfs, &mark, &[])?)
@@ -275,6 +326,39 @@ mod tests {
         assert_eq!(judged(), [true, true]);
         set_aside::delete(&process.host, GroupId(7)).unwrap();
         assert_eq!(judged(), [false, true]);
+    }
+
+    #[test]
+    fn snapshot_replaces_a_state_only_with_a_copy_or_a_reason() {
+        let replaced = |cover, is_copied| Fate::Replaced { cover, is_copied };
+        let refused = replaced(Some(Cover::Nothing), false);
+        let leftover = replaced(Some(Cover::Leftover), false);
+        let commands = Opening { has_applied: true, is_own: true, ..Opening::default() };
+        let restore = Opening { file_has_state: true, ..commands };
+        let recovery = Opening { is_successor: true, ..restore };
+        let installed = Opening { is_installed: true, ..recovery };
+        let forced = Opening { is_forced: true, ..installed };
+        for (opening, fate) in [
+            (commands, refused),
+            (Opening { has_applied: false, ..commands }, refused),
+            (Opening { is_installed: true, ..commands }, refused),
+            (Opening { has_set_aside: true, has_factory: true, ..commands }, refused),
+            (Opening { has_owner: true, ..commands }, leftover),
+            (restore, replaced(None, true)),
+            (Opening { is_repeated: true, ..restore }, replaced(None, false)),
+            (recovery, refused),
+            (Opening { has_applied: false, ..recovery }, replaced(Some(Cover::Nothing), true)),
+            (Opening { is_repeated: true, ..recovery }, leftover),
+            (Opening { has_factory: true, ..recovery }, leftover),
+            (Opening { has_set_aside: true, ..recovery }, leftover),
+            (installed, Fate::Outdated),
+            (Opening { is_own: false, ..installed }, replaced(None, true)),
+            (forced, Fate::GoesOn),
+            (Opening { has_applied: false, ..forced }, replaced(None, true)),
+            (Opening { has_applied: false, file_has_state: false, ..forced }, Fate::GoesOn),
+        ] {
+            assert_eq!(opening.fate(), fate, "{opening:?}");
+        }
     }
 
     #[test]
