@@ -199,7 +199,7 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, 'de, T> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
         let visitor = Adapter { role: Role::Map, ..self.input.wrap(visitor) };
-        self.input.expect_distinct(|| self.inner.deserialize_map(visitor))
+        self.inner.deserialize_map(visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -208,11 +208,10 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, 'de, T> {
         variants: Names,
         visitor: V,
     ) -> Result<V::Value, T::Error> {
-        self.input.expect_variant(variants);
-        let is_key = self.input.is_at_named_key();
+        let key_name = self.input.expect_variant(variants);
         let variant = self.inner.deserialize_enum(name, variants, self.input.wrap(visitor))?;
-        if is_key {
-            self.input.note_key(&variant);
+        if let Some(key_name) = key_name {
+            self.input.note_key(variants, key_name, &variant);
         }
         Ok(variant)
     }
@@ -377,14 +376,13 @@ impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, 'de, T> {
             Role::Struct(fields, next) => {
                 self.inner.next_key_seed(Key { seed, input, fields, next })
             }
-            // After the last entry, the next value is not this map's.
-            Role::Map if self.inner.size_hint() != Some(0) => {
-                input.key_at.set(Some(input.window.borrow().offset()));
-                self.inner.next_key_seed(input.wrap(seed))
+            Role::Map => {
+                let was_in_key = input.is_in_key.replace(true);
+                let key = self.inner.next_key_seed(input.wrap(seed));
+                input.is_in_key.set(was_in_key);
+                key
             }
-            Role::Any | Role::Set | Role::Map | Role::Other => {
-                self.inner.next_key_seed(input.wrap(seed))
-            }
+            Role::Any | Role::Set | Role::Other => self.inner.next_key_seed(input.wrap(seed)),
         }
     }
 

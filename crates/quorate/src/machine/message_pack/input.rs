@@ -4,7 +4,7 @@ use std::{
     any::type_name,
     borrow::Cow,
     cell::{Cell, RefCell},
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     io::{self, Read},
     mem::discriminant,
@@ -15,9 +15,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     READABLE_MARK, VALUE_DEPTH_MAX,
     encode::{Encoder, Layout},
-    loss::{Audit, Edit},
+    loss::{Audit, Edit, Loss},
     tally::Tally,
-    token::{self, Kind, Short, Token},
+    token::{self, Short, Token},
 };
 use crate::{BoxError, machine::dropping};
 
@@ -49,9 +49,11 @@ pub(super) struct Input<'r> {
     pub(super) is_buffering: Cell<bool>,
     /// The offset after the last key of a struct with a flattened field.
     pub(super) flat_key_end: Cell<Option<usize>>,
-    /// The offset of the last key of a map.
-    pub(super) key_at: Cell<Option<usize>>,
-    /// The hashes of the items of the set that is being read, or of the variants that key the map.
+    /// Whether the key of a map is being read.
+    pub(super) is_in_key: Cell<bool>,
+    /// The hash of the name under which each variant was read in a key.
+    key_names: RefCell<BTreeMap<u64, u64>>,
+    /// The hashes of the items of the sets that are being read.
     items: RefCell<Vec<u64>>,
     /// The last key of a struct, if the struct does not declare it.
     undeclared: Cell<Option<Undeclared>>,
@@ -143,7 +145,8 @@ impl<'r> Input<'r> {
             has_excused: false,
             is_buffering: false.into(),
             flat_key_end: None.into(),
-            key_at: None.into(),
+            is_in_key: false.into(),
+            key_names: RefCell::default(),
             items: RefCell::default(),
             undeclared: None.into(),
             ignored: RefCell::default(),
@@ -312,29 +315,26 @@ impl<'r> Input<'r> {
         }
     }
 
-    /// Calls `read`, and notes it if that has met an [item](Self::note_item) or a
-    /// [key](Self::note_key) twice.
-    pub(super) fn expect_distinct<T>(&self, read: impl FnOnce() -> T) -> T {
+    /// Calls `read_set`, and notes it if that has [noted](Self::note_item) an item twice.
+    pub(super) fn expect_distinct<T>(&self, read_set: impl FnOnce() -> T) -> T {
         let outer = self.items.take();
-        let collection = read();
+        let set = read_set();
         let mut items = self.items.replace(outer);
         items.sort_unstable();
         if !items.is_sorted_by(|a, b| a < b) {
             self.note_loss();
         }
-        collection
+        set
     }
 
-    /// Whether the next value is the key of a map, and a name.
-    pub(super) fn is_at_named_key(&self) -> bool {
-        let window = self.window.borrow();
-        self.key_at.get() == Some(window.offset()) && Kind::of(window.unread()) == Kind::Text
-    }
-
-    /// Notes the unit variant that keys an entry. Two names may be aliases of one.
-    pub(super) fn note_key<T>(&self, variant: &T) {
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(discriminant(variant));
-        self.items.borrow_mut().push(hash);
+    /// Notes that the `name` in a map's key has given `variant`, which is one of `variants`. If
+    /// another name has given it too, two keys may have become one.
+    pub(super) fn note_key<T>(&self, variants: Names, name: u64, variant: &T) {
+        let id = (variants.as_ptr(), discriminant(variant));
+        let id = BuildHasherDefault::<DefaultHasher>::new().hash_one(id);
+        if *self.key_names.borrow_mut().entry(id).or_insert(name) != name {
+            self.has_hidden.set(true);
+        }
     }
 
     /// Notes that the next value is an item of a set.
@@ -344,17 +344,25 @@ impl<'r> Input<'r> {
         Ok(())
     }
 
-    /// Notes it if the next value is a unit variant that is not one of `variants`.
-    pub(super) fn expect_variant(&self, variants: Names) {
-        let is_unknown = self.window.borrow_mut().peek(|bytes| {
-            let (Token::Text(name) | Token::Field { name, .. }, _) = token::next(bytes)? else {
-                return Ok(false);
+    /// Notes it if the next value is a variant that is not one of `variants`. Returns the hash of
+    /// its name if it is part of a map's key.
+    pub(super) fn expect_variant(&self, variants: Names) -> Option<u64> {
+        let found = self.window.borrow_mut().peek(|bytes| {
+            let name = match token::next(bytes)? {
+                (Token::Map(1), length) => token::next(bytes.split_at(length).1)?.0,
+                (name, _) => name,
             };
-            Ok(!variants.iter().any(|it| it.as_bytes() == name))
+            let (Token::Text(name) | Token::Field { name, .. }) = name else {
+                return Ok((false, None));
+            };
+            let is_unknown = !variants.iter().any(|it| it.as_bytes() == name);
+            Ok((is_unknown, self.is_in_key.get().then(|| token::hash(name))))
         });
-        if is_unknown.unwrap_or(true) {
+        let (is_unknown, name) = found.unwrap_or((true, None));
+        if is_unknown {
             self.has_hidden.set(true);
         }
+        name
     }
 
     /// Notes that a visitor of type `V` takes the next value whatever its kind is. Only that type
@@ -397,20 +405,24 @@ impl<'r> Input<'r> {
         let encoder = Encoder::new(layout).noting_skips(tally.has_marks);
         let written = encoder.streaming(&mut tally).write(value).map(drop);
         if !tally.has_marks {
-            let is_converted = tally.paths.iter().any(|it| it.change.is_converted());
-            self.has_excused = is_converted || tally.has_new_struct();
-            if written.is_err() || is_converted || tally.has_lost_string() {
+            self.has_excused = tally.paths.iter().any(|it| it.change.is_converted());
+            if written.is_err() || self.has_excused || tally.has_lost_string() {
                 dropping::note_loss();
             }
             return Ok(());
         }
         written?;
+        if tally.is_same() {
+            return Ok(());
+        } else if tally.has_new_struct() {
+            return Err(Loss::Items.into());
+        }
         let accepts = |edit: Edit<'_>| {
             let bytes = edit.apply(again().ok()?)?;
             Some(Input::of(&bytes).decode_unchecked::<T>(levels).is_ok())
         };
         let audit = Audit { tally: &tally, ignored: self.ignored.get_mut(), accepts: &accepts };
-        self.has_excused = audit.run()? || tally.has_new_struct();
+        self.has_excused = audit.run()?;
         Ok(())
     }
 }

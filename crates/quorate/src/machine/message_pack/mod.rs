@@ -8,6 +8,7 @@
 
 mod compare;
 mod decode;
+mod digest;
 mod encode;
 mod input;
 mod loss;

@@ -9,7 +9,10 @@ use std::{
     io::{self, Write},
 };
 
-use super::token::{self, Kind, Token};
+use super::{
+    digest::Digest,
+    token::{self, Kind, Token},
+};
 use crate::machine::dropping;
 
 /// The number of counters for the strings of bytes that have no marks.
@@ -72,7 +75,7 @@ pub(super) struct Path {
     pub(super) is_untagged: bool,
     /// The offset at which the second stream first has its name.
     pub(super) at: Option<usize>,
-    /// The structs of the second stream that are the value at this path.
+    /// The structs of the second stream whose fields are inside of this path.
     pub(super) structs: i64,
     /// Those around this path that have written or skipped its name, and so know it.
     pub(super) knowing_structs: i64,
@@ -108,6 +111,8 @@ pub(super) struct Tally {
     pub(super) untagged: VecDeque<usize>,
     /// It is -1 during the input, and 1 during the second stream.
     sign: i64,
+    digest: Digest,
+    input_digest: u64,
     open: Vec<Open>,
     offset: usize,
     /// The bytes of an incomplete token.
@@ -122,6 +127,8 @@ impl Tally {
             has_marks: false,
             untagged: VecDeque::new(),
             sign: -1,
+            digest: Digest::default(),
+            input_digest: 0,
             open: Vec::new(),
             offset: 0,
             rest: Vec::new(),
@@ -131,6 +138,7 @@ impl Tally {
     /// Ends the input, and begins the second stream.
     pub(super) fn turn(&mut self) {
         self.sign = 1;
+        self.input_digest = std::mem::take(&mut self.digest).whole;
         self.offset = 0;
         self.untagged.clear();
         self.open.clear();
@@ -161,13 +169,17 @@ impl Tally {
         }
     }
 
+    /// The path that has the names of the fields of the struct at `path`.
+    fn holder(&self, path: usize) -> usize {
+        self.paths.get(path).filter(|it| it.names >= PATH_NAMES).map_or(path, |it| it.parent)
+    }
+
     /// The path of `name` inside of `outer`.
     fn path(&mut self, outer: usize, name: &[u8]) -> usize {
         if outer == LISTED || dropping::is_listed(name) {
             return LISTED;
         }
-        let deepest = self.paths.get(outer).filter(|it| it.names >= PATH_NAMES);
-        let parent = deepest.map_or(outer, |it| it.parent);
+        let parent = self.holder(outer);
         let new = self.paths.len();
         let Some(Path { inner, names, .. }) = self.paths.get_mut(parent) else { return LISTED };
         if let Some(known) = inner.get(name) {
@@ -206,6 +218,7 @@ impl Tally {
             is_untagged = true;
         }
         self.offset += bytes.len();
+        self.digest.take(token, bytes);
         let hash = token::value_hash(token, bytes);
         if matches!(token, Token::Text(_) | Token::Field { .. })
             && let Some(counter) = self.strings.get_mut((hash >> 48) as usize % STRING_COUNTERS)
@@ -236,14 +249,18 @@ impl Tally {
                 self.update(path, |it| {
                     it.change.filled += sign * i64::from(is_first);
                     it.change.items += sign;
-                    it.structs -= sign.max(0) * i64::from(is_first);
+                });
+                self.update(self.holder(path), |it| {
+                    it.structs -= sign.max(0) * i64::from(is_first)
                 });
             }
         }
         let kind = Kind::of(bytes);
+        if kind == Kind::Map {
+            self.update(self.holder(path), |it| it.structs += sign.max(0));
+        }
         self.update(path, |it| {
             it.is_untagged |= is_untagged;
-            it.structs += sign.max(0) * i64::from(kind == Kind::Map);
             if let Some(tag) = tag {
                 *it.filled_by_tag.entry(tag).or_default() += sign;
             }
@@ -285,6 +302,17 @@ impl Tally {
             }
             Token::Text(_) | Token::Scalar { .. } => {}
         }
+    }
+
+    /// Whether the two streams differ in nothing but order. In an untagged enum, the mark of a name
+    /// tells a unit variant from a string.
+    pub(super) fn is_same(&self) -> bool {
+        let has_lost_name = |path: &Path| {
+            let mut inner = path.inner.values().filter_map(|it| self.paths.get(*it));
+            inner.any(|it| it.is_variant && it.change.names < 0)
+        };
+        self.digest.whole == self.input_digest
+            && !self.paths.iter().any(|it| it.is_untagged && has_lost_name(it))
     }
 
     /// Whether an untagged enum has read another kind of value as a struct.

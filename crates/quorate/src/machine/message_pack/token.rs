@@ -93,10 +93,10 @@ pub(super) fn is_marked(bytes: &[u8]) -> bool {
     matches!(first, [0xd9, 0..32, ..] | [0xda, 0, ..] | [0xdb | 0xc9, 0, 0, ..])
 }
 
-/// Stamps the value from `at` on, if it is an array or a map with parts, and has a wider header.
+/// Stamps the value from `at` on, if it is an array or a map with entries, and has a wider header.
 pub(super) fn stamp(bytes: &mut Vec<u8>, at: usize) {
     match *bytes.split_at(at).1 {
-        [short @ (0x81..=0x8f | 0x91..=0x9f), ..] => {
+        [short @ (0x81..=0x8f | 0x90..=0x9f), ..] => {
             let marker = if short < 0x90 { 0xde } else { 0xdc };
             bytes.splice(at..=at, [marker, 0, short & 0x0f]);
         }
@@ -320,6 +320,10 @@ pub(super) fn value_hash(token: Token<'_>, bytes: &[u8]) -> u64 {
         (_, [0xcb, rest @ ..]) => rest.try_into().map_or(0, u64::from_be_bytes),
         _ => !integer(bytes).map_or_else(|| hash(bytes), |it| hash(&it.to_le_bytes())),
     };
-    // Without these rounds, the sums of different numbers would often be the same.
+    scatter(hash)
+}
+
+/// Prepares a hash for a sum. Without this, those of different numbers would often be the same.
+pub(super) fn scatter(hash: u64) -> u64 {
     (0..3).fold(hash, |hash, _| mix(hash, hash >> 17))
 }

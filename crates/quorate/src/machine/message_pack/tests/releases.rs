@@ -146,7 +146,7 @@ fn new_type_keeps_the_value_or_fails() {
     assert!(reads_as::<BTreeSet<u8>>([2, 1]) && !reads_as::<BTreeSet<u8>>([0, 1, 0]));
     assert!(reads_as::<HashSet<BTreeSet<u8>>>([[1], [2]]));
     assert!(!reads_as::<HashSet<BTreeSet<u8>>>([[1], [1]]));
-    assert!(!reads_as::<Limits>((5,)) && !reads_as::<Limits>(BTreeMap::from([("max", 5)])));
+    assert!(!reads_as::<Limits>((5,)) && reads_as::<Limits>(BTreeMap::from([("max", 5)])));
     assert!(!reads_as::<Limits>(BTreeMap::from([("min", 5)])));
     decode::<BTreeSet<u8>>(&rmp_serde::to_vec(&[1, 1]).unwrap()).unwrap();
     assert!(dropping::take_loss());
@@ -221,6 +221,8 @@ fn alias_merges_no_entries_of_a_map() {
     assert!(reads_anywhere::<Holder<BTreeMap<Aliased, u8>>>(&Holder { held: &both }));
     decode::<BTreeMap<Merged, u8>>(&rmp_serde::to_vec(&both).unwrap()).unwrap();
     assert!(dropping::take_loss());
+    let pairs = BTreeMap::from([((1, Later::Open), 7), ((1, Later::Paid), 5)]);
+    assert!(!reads::<BTreeMap<(u8, Merged), u8>>(&pairs));
     let followed = (&both, Later::Paid, Later::Paid);
     decode::<(BTreeMap<Later, u8>, Later, Later)>(&rmp_serde::to_vec(&followed).unwrap()).unwrap();
     assert!(!dropping::take_loss());
@@ -238,7 +240,16 @@ fn empty_list_is_not_written_for_an_untagged_enum_that_reads_it_as_a_struct() {
         assert_eq!(MessagePack::encode(&value).is_ok(), is_written);
         assert_eq!(MessagePack::encode(&vec![value]).is_ok(), is_written);
     }
-    dropping::take_loss();
+    let none = Vec::<Filter>::new();
+    assert!(!reads::<Filters>(&none) && !reads::<Holder<Filters>>(&Holder { held: none }));
+}
+
+#[test]
+fn unknown_variant_with_an_empty_value_does_not_become_the_other_one() {
+    types! {
+        enum Expiring { Expire(Option<u8>) }
+    }
+    assert!(!reads::<Lenient>(&Expiring::Expire(None)));
 }
 
 #[test]

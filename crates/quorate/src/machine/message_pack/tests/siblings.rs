@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use quorate_random::SplitMix64;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap};
 use serde_json::{Value, json};
 
 use super::{Codec, DeserializeOwned, Flat, MessagePack, Tagged, decode, reads};
@@ -115,5 +115,43 @@ fn order_of_a_map_decides_nothing() {
         };
         let named: Vec<Flat<HashMap<String, Day>>> = weeks.iter().map(named).collect();
         assert!(reads::<Vec<Flat<HashMap<String, Day>>>>(&named));
+    }
+}
+
+#[test]
+fn order_decides_nothing_in_a_map_that_looks_like_a_tagged_struct() {
+    #[derive(Deserialize)]
+    struct Labels(HashMap<String, String>);
+    impl Serialize for Labels {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            let mut to = to.serialize_map(Some(self.0.len()))?;
+            self.0
+                .iter()
+                .try_for_each(|(key, it)| to.serialize_entry(key.as_str(), it.as_str()))?;
+            to.end()
+        }
+    }
+    let random = &mut SplitMix64::new(1);
+    let mut word = || random.one_of(["a", "b", "c"]).to_owned();
+    for _ in 0..200 {
+        let labels = |_| Labels((0..3).map(|_| (word(), word())).collect());
+        let all: Vec<_> = (0..4).map(labels).collect();
+        assert!(reads::<(Tagged<With>, Vec<Labels>)>(&(Tagged::Only(With { note: None }), all)));
+    }
+}
+
+#[test]
+fn variant_keeps_its_field_at_any_depth() {
+    #[derive(Serialize, Deserialize)]
+    struct Tree<D> {
+        items: Vec<Item<Skipping, D>>,
+        inner: Option<Box<Self>>,
+    }
+    let room = || Item::Room(Skipping { note: None });
+    let desk = Item::Desk(Skipping { note: Some(3) });
+    let mut tree = Tree { items: vec![room(), room(), desk], inner: None };
+    for _ in 0..14 {
+        assert!(reads::<Tree<With>>(&tree) && !reads::<Tree<Without>>(&tree));
+        tree = Tree { items: vec![room()], inner: Some(tree.into()) };
     }
 }
