@@ -158,3 +158,33 @@ fn service_whose_address_or_port_is_taken_gets_a_way_out() {
     plane.delete("services/shop/b");
     assert_has(&plane.preview(then, ""), &["Service that has this address", "give another port"]);
 }
+
+#[test]
+fn group_without_a_server_ends_no_undo_but_a_broken_proxy_does() {
+    let plane = ControlPlane::start();
+    let keys = ["configmaps/shop/a", "databases/shop/db"];
+    for key in keys {
+        plane.put(key, json!({}));
+    }
+    let then = plane.member.revision();
+    for key in keys {
+        plane.delete(key);
+    }
+    plane.api.lock().unwrap().unavailable = vec!["/apis/example.com"];
+    let shown = plane.preview(then, "");
+    assert_has(&shown, &["Bring back: 1\nRefused: 1", "/apis/example.com/v1: 403 Forbidden no"]);
+    plane.api.lock().unwrap().unavailable.push("/version");
+    assert_has(&plane.member.refusal(command_of(&shown)), &["through kubectl: /apis/example.com"]);
+}
+
+#[test]
+fn claim_on_a_later_page_counts() {
+    let plane = ControlPlane::start();
+    plane.put("databases/shop/db", json!({ "data": "old" }));
+    let then = plane.member.revision();
+    plane.put("databases/shop/db", json!({ "data": "new" }));
+    plane.put("persistentvolumes/disk", json!({}));
+    plane.put("persistentvolumeclaims/shop/a", json!({}));
+    plane.put("persistentvolumeclaims/shop/b", json!({ "spec": { "volumeName": "disk" } }));
+    assert_has(&plane.preview(then, ""), &["ERASES volumes such as disk"]);
+}

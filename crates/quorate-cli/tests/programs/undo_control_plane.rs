@@ -48,6 +48,8 @@ pub(crate) struct Api {
     pub(crate) failures: Vec<u16>,
     /// A conversion webhook is down, so a patch drops all field managers.
     pub(crate) cannot_convert: bool,
+    /// The paths that fail in plain text, as those of a group whose server is down.
+    pub(crate) unavailable: Vec<&'static str>,
     /// What it can decrypt, by `resourceVersion`.
     pub(crate) decrypted: BTreeMap<String, Value>,
 }
@@ -66,7 +68,14 @@ impl Api {
         if method == "GET" && path.split('/').count() % 2 == 1 {
             let listed = self.objects.iter().filter(|(it, _)| it.starts_with(&path));
             let items = listed.map(|(_, object)| object).chain(self.decrypted.values());
-            return (200, json!({ "items": items.collect::<Vec<_>>() }));
+            let Some((_, token)) = query.split_once("&continue=") else {
+                return (200, json!({ "items": items.collect::<Vec<_>>() }));
+            };
+            // A page may have fewer items than were asked for.
+            let number: usize = token.parse().unwrap_or(0);
+            let page: Vec<_> = items.skip(number).take(1).collect();
+            let next = page.first().map(|_| (number + 1).to_string());
+            return (200, json!({ "items": page, "metadata": { "continue": next } }));
         }
         if method == "POST" {
             path = format!("{path}/{}", body["metadata"]["name"].as_str().unwrap());
@@ -132,8 +141,12 @@ impl Api {
         input.read_exact(&mut body).unwrap();
         let words: Vec<_> = head[0].split(' ').collect();
         let body = serde_json::from_slice(&body).unwrap_or_default();
-        let (status, body) = self.answer(words[0], words[1], body);
-        let body = body.to_string();
+        let (status, body) = if self.unavailable.iter().any(|it| words[1].starts_with(it)) {
+            (403, "no server".to_owned())
+        } else {
+            let (status, body) = self.answer(words[0], words[1], body);
+            (status, body.to_string())
+        };
         write!(stream, "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len())
             .unwrap();
     }

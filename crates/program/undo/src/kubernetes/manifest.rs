@@ -120,7 +120,7 @@ impl Manifest {
             return Err("it is encrypted, and only kube-apiserver has the key".to_owned());
         }
         if has_rare_encoding(value) {
-            return Err("it is stored as CBOR or YAML".to_owned());
+            return Err("it is stored compressed, or as CBOR or YAML".to_owned());
         }
         let body = match value.strip_prefix(ENVELOPE_MAGIC) {
             Some(envelope) => Body::Envelope(envelope.to_vec()),

@@ -120,11 +120,12 @@ fn contains(value: &[u8], part: &[u8]) -> bool {
     value.windows(part.len()).any(|window| window == part)
 }
 
-/// Whether the value is an object in CBOR or YAML, which kube-apiserver stores only if it is told
-/// to. Neither is decoded.
+/// Whether the value is an object that is compressed, or in CBOR or YAML, which kube-apiserver
+/// stores only if it is told to. None is decoded.
 fn has_rare_encoding(value: &[u8]) -> bool {
     let is_cbor = value.starts_with(b"\xd9\xd9\xf7") && contains(value, b"apiVersion");
-    is_cbor || (value.starts_with(b"apiVersion: ") && contains(value, b"\nkind: "))
+    let is_compressed = value.starts_with(b"\0k8s");
+    is_cbor || is_compressed || (value.starts_with(b"apiVersion: ") && contains(value, b"\nkind: "))
 }
 
 /// `None` unless the value is a JSON object with a kind and an API version.

@@ -167,8 +167,9 @@ fn objects_in_cbor_and_yaml_are_recognised_but_not_sent() {
         [&b"\xd9\xd9\xf7\xa2JapiVersionBv1DkindFSecret"[..], b"apiVersion: v1\nkind: Secret"]
     {
         assert!(View::of(value, true).unwrap().is_secret);
-        assert_eq!(Manifest::of(value).unwrap_err(), "it is stored as CBOR or YAML");
+        assert_eq!(Manifest::of(value).unwrap_err(), "it is stored compressed, or as CBOR or YAML");
     }
+    assert_eq!(Object::of(b"\0k8s\x01"), Some(Object::default()));
     for value in [&b"\xd9\xd9\xf7\x01"[..], b"apiVersion: 2", b"a: b\nkind: c"] {
         assert_eq!(Object::of(value), None);
     }

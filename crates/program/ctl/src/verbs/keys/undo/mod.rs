@@ -303,21 +303,22 @@ async fn offer(
     output::line(format_args!(
         "The plan is saved. To write it later, or to resume it, run\n  {command}"
     ))?;
-    if is_confirmed().await? {
-        return Ok(Some(path));
-    }
-    output::line(format_args!(
-        "Nothing was written. {} has the old values: remove it when you are done.",
-        path.display()
-    ))?;
-    Ok(None)
-}
-
-async fn is_confirmed() -> Result<bool, CliError> {
-    write!(io::stdout(), "Write these changes? Type yes: ")?;
+    write!(io::stdout(), "Write these changes? Type yes, or no to remove the plan: ")?;
     io::stdout().flush()?;
     let answer = tokio::task::spawn_blocking(input_line).await.context("read the answer")??;
-    Ok(answer.trim() == "yes")
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "yes" => return Ok(Some(path)),
+        "no" | "n" => {
+            remove_plan(&path)?;
+            output::line(format_args!("Nothing was written, and the plan is removed."))?;
+        }
+        // A slip of the finger must not cost what may be the last copy.
+        _ => output::line(format_args!(
+            "Nothing was written. {} has the old values: remove it when you are done.",
+            path.display()
+        ))?,
+    }
+    Ok(None)
 }
 
 /// Says how far back the history goes, with the same undo from the cluster's archive.

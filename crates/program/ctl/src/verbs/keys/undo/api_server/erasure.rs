@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{
     cluster::Stop,
-    kubectl::{Proxy, Reply, segment, text},
+    kubectl::{Proxy, segment, text},
 };
 
 /// The effect of an older version on the volumes.
@@ -21,6 +21,12 @@ enum Danger {
     Possible(String),
     /// The reason of a refusal.
     Certain(String),
+}
+
+struct Claim {
+    name: String,
+    /// Empty until it is bound.
+    volume: String,
 }
 
 /// Whether it is a built-in kind that decides on the number of a `StatefulSet`'s pods.
@@ -59,8 +65,8 @@ pub(super) async fn check(
 
 /// Only its operator knows what a custom resource's older version means for the claims near it.
 async fn of_custom_resource(proxy: &Proxy, namespace: &str) -> Result<Danger, Stop> {
-    for claim in claims(proxy, namespace).await?.items("/items") {
-        if let Some(volume) = erasable_volume(proxy, claim).await? {
+    for claim in claims(proxy, namespace).await? {
+        if let Some(volume) = erasable_volume(proxy, &claim.volume).await? {
             return Ok(Danger::Possible(format!(
                 "if its operator deletes claims to match this version, that ERASES volumes such as \
                  {volume}: first give them the reclaim policy Retain"
@@ -120,22 +126,20 @@ async fn surplus(
     if !set.deletes_when_scaled {
         return Ok(None);
     }
-    for claim in claims(proxy, namespace).await?.items("/items") {
-        let name = text(claim, "/metadata/name");
-        let Some(pod) = set.surplus_pod(name) else { continue };
+    for claim in claims(proxy, namespace).await? {
+        let Some(pod) = set.surplus_pod(&claim.name) else { continue };
         let path = format!("/api/v1/namespaces/{}/pods/{}", segment(namespace), segment(&pod));
         if proxy.get(&path).await?.status != StatusCode::NOT_FOUND
-            && let Some(volume) = erasable_volume(proxy, claim).await?
+            && let Some(volume) = erasable_volume(proxy, &claim.volume).await?
         {
-            return Ok(Some((name.to_owned(), volume)));
+            return Ok(Some((claim.name, volume)));
         }
     }
     Ok(None)
 }
 
-/// The name of the claim's volume, unless that is retained.
-async fn erasable_volume(proxy: &Proxy, claim: &Value) -> Result<Option<String>, Stop> {
-    let name = text(claim, "/spec/volumeName");
+/// The `name` of a claim's volume, unless that is retained.
+async fn erasable_volume(proxy: &Proxy, name: &str) -> Result<Option<String>, Stop> {
     if name.is_empty() {
         return Ok(None);
     }
@@ -146,10 +150,22 @@ async fn erasable_volume(proxy: &Proxy, claim: &Value) -> Result<Option<String>,
 }
 
 /// The claims of a namespace, or for the empty one all claims.
-async fn claims(proxy: &Proxy, namespace: &str) -> Result<Reply, Stop> {
+async fn claims(proxy: &Proxy, namespace: &str) -> Result<Vec<Claim>, Stop> {
     let path = match namespace {
         "" => "/api/v1/persistentvolumeclaims".to_owned(),
         _ => format!("/api/v1/namespaces/{}/persistentvolumeclaims", segment(namespace)),
     };
-    Ok(proxy.get(&path).await?.succeeded()?)
+    let mut claims = Vec::new();
+    let mut token = String::new();
+    loop {
+        let (page, next) = proxy.page(&path, &token).await?;
+        claims.extend(page.succeeded()?.items("/items").map(|it| Claim {
+            name: text(it, "/metadata/name").to_owned(),
+            volume: text(it, "/spec/volumeName").to_owned(),
+        }));
+        if next.is_empty() {
+            return Ok(claims);
+        }
+        token = next;
+    }
 }

@@ -19,14 +19,17 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, client::conn::http1, header, http::response::Parts};
 use hyper_util::rt::TokioIo;
 use quorate_undo::kubernetes::{Manifest, UNDO_MANAGER};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 
+const JSON: &str = "application/json";
 /// Above kube-apiserver's own limit of a minute, and long enough for a login in a browser.
 const CALL_WAIT_MAX: Duration = Duration::from_mins(3);
-/// An object has at most 3 MiB, and grows in JSON.
+/// An object has at most 3 MiB, and grows in JSON. Lists are read in pages.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// So many objects fit an answer even if each has the 256 KiB of annotations that it may have.
+const PAGE_ITEMS: usize = 100;
 /// How often a call is repeated whose answer has `Retry-After` or the status 429, as in client-go.
 const BUSY_RETRIES_MAX: u32 = 10;
 /// How often a call is repeated after another status from 500 on.
@@ -141,7 +144,16 @@ impl Proxy {
     }
 
     pub(super) async fn get(&self, path: &str) -> Result<Reply> {
-        self.call(Method::GET, path, ("application/json", Vec::new())).await
+        self.call(Method::GET, path, (JSON, Vec::new())).await
+    }
+
+    /// One page of the collection at `path`, and the token of the next one, which is empty after the
+    /// last. The first has an empty `token` too.
+    pub(super) async fn page(&self, path: &str, token: &str) -> Result<(Reply, String)> {
+        let path = format!("{path}?limit={PAGE_ITEMS}&continue={}", segment(token));
+        let page = self.get(&path).await?;
+        let next = page.text("/metadata/continue").to_owned();
+        Ok((page, next))
     }
 
     /// Sends a merge patch.
@@ -162,7 +174,7 @@ impl Proxy {
         const DOING: &str = "call kube-apiserver through kubectl";
         let is_write = method != Method::GET;
         let is_failing = is_write && self.is_failing.load(Ordering::Relaxed);
-        let request = request(method, path, (media_type, body), "application/json")?;
+        let request = request(method, path, (media_type, body), JSON)?;
         let mut retries = 0;
         let (head, body) = loop {
             let answer = tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request.clone())).await;
@@ -178,14 +190,14 @@ impl Proxy {
         if is_write {
             self.is_failing.store(head.status.is_server_error(), Ordering::Relaxed);
         }
-        // The failures of the proxy and of gateways are plain text, or have no body.
-        let parsed = serde_json::from_slice(&body).ok();
-        ensure!(
-            parsed.is_some() || head.status == StatusCode::NOT_FOUND,
-            "{DOING}: {} {}",
-            head.status,
-            String::from_utf8_lossy(&body).trim().escape_debug()
-        );
+        let mut parsed = serde_json::from_slice(&body).ok();
+        if parsed.is_none() && head.status != StatusCode::NOT_FOUND {
+            let text = String::from_utf8_lossy(&body);
+            let message = format!("{path}: {} {}", head.status, text.trim().escape_debug());
+            // The proxy and gateways fail in plain text, but so does a group whose server is down.
+            ensure!(!head.status.is_success() && self.is_answered().await, "{DOING}: {message}");
+            parsed = Some(json!({ "message": message }));
+        }
         // A warning is a code, an agent and a quoted text.
         let warnings =
             head.headers.get_all(header::WARNING).iter().filter_map(|it| {
@@ -198,6 +210,12 @@ impl Proxy {
         })
     }
 
+    /// Whether kube-apiserver itself answers.
+    async fn is_answered(&self) -> bool {
+        let answer = self.call_once(Method::GET, "/version", (JSON, Vec::new()), JSON).await;
+        answer.is_some_and(|it| serde_json::from_slice::<Value>(&it).is_ok())
+    }
+
     /// The body of the answer in protobuf, after one attempt.
     pub(super) async fn call_for_protobuf(
         &self,
@@ -205,7 +223,17 @@ impl Proxy {
         path: &str,
         body: (&str, Vec<u8>),
     ) -> Option<Bytes> {
-        let request = request(method, path, body, "application/vnd.kubernetes.protobuf").ok()?;
+        self.call_once(method, path, body, "application/vnd.kubernetes.protobuf").await
+    }
+
+    async fn call_once(
+        &self,
+        method: Method,
+        path: &str,
+        body: (&str, Vec<u8>),
+        accepted: &str,
+    ) -> Option<Bytes> {
+        let request = request(method, path, body, accepted).ok()?;
         let (head, body) =
             tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request)).await.ok()?.ok()?;
         head.status.is_success().then_some(body)
