@@ -186,7 +186,11 @@ impl Bucket {
         let options =
             PaginatedListOptions { offset, page_token, ..PaginatedListOptions::default() };
         let pages = Arc::clone(&self.store.pages);
-        let whole = format!("{}{prefix}", self.prefix);
+        let mut whole = format!("{}{prefix}", self.prefix);
+        // For Azure, the library leaves out the blob whose name is the prefix.
+        if self.service == Service::Azure && !whole.ends_with('/') {
+            whole.pop();
+        }
         let work = async move { pages.list_paginated(Some(&whole), options).await };
         let unusable = || self.error("list", prefix, "the answer is no listing of a bucket".into());
         let (page, answer) = self.call(("list", prefix), work)?.ok_or_else(unusable)?;
@@ -237,7 +241,8 @@ impl Target for Bucket {
             let keys;
             (keys, token) = self.keys((prefix, after), token)?;
             let names = keys.iter().filter_map(|key| key.strip_prefix(&self.prefix));
-            let names: Vec<_> = names.filter(|name| *name > after).map(str::to_owned).collect();
+            let names = names.filter(|name| *name > after && name.starts_with(prefix));
+            let names: Vec<_> = names.map(str::to_owned).collect();
             if !names.is_sorted() {
                 return failed("the server does not list names in order, which the archive needs");
             }

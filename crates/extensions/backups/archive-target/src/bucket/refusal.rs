@@ -69,6 +69,7 @@ impl Answer {
                 "AccessDenied"
                     | "RetentionPolicyNotMet"
                     | "AuthorizationPermissionMismatch"
+                    | "UnauthorizedBlobOverwrite"
                     | "BlobImmutableDueToPolicy"
                     | "BlobImmutableDueToLegalHold"
             ),

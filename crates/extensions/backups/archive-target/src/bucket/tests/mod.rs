@@ -251,6 +251,23 @@ fn listing_passes_empty_pages_and_folders_and_refuses_disorder() {
 }
 
 #[test]
+fn listing_of_azure_has_the_blob_whose_name_is_the_prefix() {
+    let blob = |name| {
+        format!(
+            "<Blob><Name>{name}</Name><Properties><Content-Length>1</Content-Length>\
+             <Last-Modified>Mon, 01 Jan 2024 00:00:00 GMT</Last-Modified>\
+             <Content-Type>a/b</Content-Type></Properties></Blob>"
+        )
+    };
+    let blobs = ["pre/a/x1", "pre/a/x2", "pre/a/x2.more"].map(blob).concat();
+    let listing = ok(&format!("<EnumerationResults><Blobs>{blobs}</Blobs></EnumerationResults>"));
+    let (url, _) = server(vec![listing]);
+    let url = format!("az://bucket/pre?account=own&endpoint={url}");
+    let target = open(&url, &[("AZURE_STORAGE_KEY", "a2V5")]).unwrap();
+    assert_eq!(list_all(&target, "a/x2", "").unwrap(), ["a/x2", "a/x2.more"]);
+}
+
+#[test]
 fn server_side_encryption_is_asked_for_in_each_put() {
     let (url, requests) = server(vec![ok("")]);
     let text = format!("s3://bucket?endpoint={url}&sse=aws:kms&sse-kms-key=alias/backups");
