@@ -188,3 +188,23 @@ fn claim_on_a_later_page_counts() {
     plane.put("persistentvolumeclaims/shop/b", json!({ "spec": { "volumeName": "disk" } }));
     assert_has(&plane.preview(then, ""), &["ERASES volumes such as disk"]);
 }
+
+#[test]
+fn undo_fails_and_keeps_its_plan_while_a_webhook_changes_an_object() {
+    let plane = ControlPlane::start();
+    plane.put("secrets/shop/db", json!({ "spec": "generated" }));
+    let then = plane.member.revision();
+    plane.delete("secrets/shop/db");
+    plane.api.lock().unwrap().mutates = vec!["POST", "PUT"];
+    let shown = plane.preview(then, "");
+    for output in [shown.clone(), plane.member.refusal(command_of(&shown))] {
+        assert_has(&output, &["Altered: 1", "CHANGES .spec:"]);
+    }
+    assert_has(&plane.member.refusal(command_of(&shown)), &["Altered: 1"]);
+
+    plane.put("secrets/shop/db", json!({ "spec": "other" }));
+    assert_has(&plane.preview(then, ""), &["Altered: 1"]);
+    plane.api.lock().unwrap().mutates.clear();
+    assert_has(&plane.member.ctl(command_of(&plane.preview(then, ""))), &["Changed back: 1"]);
+    assert_eq!(plane.object("secrets/shop/db")["spec"], "generated");
+}

@@ -50,6 +50,8 @@ pub(crate) struct Api {
     pub(crate) cannot_convert: bool,
     /// The paths that fail in plain text, as those of a group whose server is down.
     pub(crate) unavailable: Vec<&'static str>,
+    /// The methods for which a webhook changes the object.
+    pub(crate) mutates: Vec<&'static str>,
     /// What it can decrypt, by `resourceVersion`.
     pub(crate) decrypted: BTreeMap<String, Value>,
 }
@@ -113,6 +115,9 @@ impl Api {
                     }
                 }
             }
+        }
+        if body["spec"] == "generated" && self.mutates.contains(&method) {
+            body["spec"] = "generated anew".into();
         }
         if body["data"] == "invalid" {
             return (422, json!({ "message": "data is invalid" }));

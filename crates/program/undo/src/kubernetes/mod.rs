@@ -6,6 +6,7 @@
 //! Source: `pkg/runtime/generated.proto` and `pkg/apis/meta/v1/generated.proto` of
 //! kubernetes/apimachinery.
 
+mod altered;
 mod definition;
 mod dropped;
 mod erasure;

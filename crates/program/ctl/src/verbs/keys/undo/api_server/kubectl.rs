@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 
+const DOING: &str = "call kube-apiserver through kubectl";
 const JSON: &str = "application/json";
 /// Above kube-apiserver's own limit of a minute, and long enough for a login in a browser.
 const CALL_WAIT_MAX: Duration = Duration::from_mins(3);
@@ -169,33 +170,15 @@ impl Proxy {
         &self,
         method: Method,
         path: &str,
-        (media_type, body): (&str, Vec<u8>),
+        body: (&str, Vec<u8>),
     ) -> Result<Reply> {
-        const DOING: &str = "call kube-apiserver through kubectl";
-        let is_write = method != Method::GET;
-        let is_failing = is_write && self.is_failing.load(Ordering::Relaxed);
-        let request = request(method, path, (media_type, body), JSON)?;
-        let mut retries = 0;
-        let (head, body) = loop {
-            let answer = tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request.clone())).await;
-            let (head, body) = answer.map_err(anyhow::Error::from).flatten().context(DOING)?;
-            let asked = head.headers.get(header::RETRY_AFTER);
-            let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok());
-            match retry_pause(head.status, asked.map(Duration::from_secs), retries, is_failing) {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => break (head, body),
-            }
-            retries += 1;
-        };
-        if is_write {
-            self.is_failing.store(head.status.is_server_error(), Ordering::Relaxed);
-        }
+        let (head, body) = self.send(request(method, path, body, JSON)?).await?;
         let mut parsed = serde_json::from_slice(&body).ok();
         if parsed.is_none() && head.status != StatusCode::NOT_FOUND {
             let text = String::from_utf8_lossy(&body);
             let message = format!("{path}: {} {}", head.status, text.trim().escape_debug());
             // The proxy and gateways fail in plain text, but so does a group whose server is down.
-            ensure!(!head.status.is_success() && self.is_answered().await, "{DOING}: {message}");
+            ensure!(!head.status.is_success() && self.is_answered().await?, "{DOING}: {message}");
             parsed = Some(json!({ "message": message }));
         }
         // A warning is a code, an agent and a quoted text.
@@ -211,32 +194,44 @@ impl Proxy {
     }
 
     /// Whether kube-apiserver itself answers.
-    async fn is_answered(&self) -> bool {
-        let answer = self.call_once(Method::GET, "/version", (JSON, Vec::new()), JSON).await;
-        answer.is_some_and(|it| serde_json::from_slice::<Value>(&it).is_ok())
+    async fn is_answered(&self) -> Result<bool> {
+        let (_, body) =
+            self.send(request(Method::GET, "/version", (JSON, Vec::new()), JSON)?).await?;
+        Ok(serde_json::from_slice::<Value>(&body).is_ok())
     }
 
-    /// The body of the answer in protobuf, after one attempt.
+    /// The body of a successful answer in protobuf.
     pub(super) async fn call_for_protobuf(
         &self,
         method: Method,
         path: &str,
         body: (&str, Vec<u8>),
     ) -> Option<Bytes> {
-        self.call_once(method, path, body, "application/vnd.kubernetes.protobuf").await
+        let request = request(method, path, body, "application/vnd.kubernetes.protobuf").ok()?;
+        let (head, body) = self.send(request).await.ok()?;
+        head.status.is_success().then_some(body)
     }
 
-    async fn call_once(
-        &self,
-        method: Method,
-        path: &str,
-        body: (&str, Vec<u8>),
-        accepted: &str,
-    ) -> Option<Bytes> {
-        let request = request(method, path, body, accepted).ok()?;
-        let (head, body) =
-            tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request)).await.ok()?.ok()?;
-        head.status.is_success().then_some(body)
+    /// Repeats the request while the server is busy or fails.
+    async fn send(&self, request: Request<Full<Bytes>>) -> Result<(Parts, Bytes)> {
+        let is_write = request.method() != Method::GET;
+        let is_failing = is_write && self.is_failing.load(Ordering::Relaxed);
+        let mut retries = 0;
+        let (head, body) = loop {
+            let answer = tokio::time::timeout(CALL_WAIT_MAX, self.exchange(request.clone())).await;
+            let (head, body) = answer.map_err(anyhow::Error::from).flatten().context(DOING)?;
+            let asked = head.headers.get(header::RETRY_AFTER);
+            let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok());
+            match retry_pause(head.status, asked.map(Duration::from_secs), retries, is_failing) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => break (head, body),
+            }
+            retries += 1;
+        };
+        if is_write {
+            self.is_failing.store(head.status.is_server_error(), Ordering::Relaxed);
+        }
+        Ok((head, body))
     }
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<(Parts, Bytes)> {

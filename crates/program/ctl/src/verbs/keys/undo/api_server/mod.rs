@@ -6,6 +6,7 @@
 //!
 //! Left out: deletions. An object that was created since stays.
 
+mod alteration;
 mod cluster;
 mod control_plane;
 mod erasure;
@@ -91,7 +92,7 @@ pub(super) async fn apply(
         return Err(coded(1, HELD));
     }
     if report.is_incomplete() {
-        return Err(coded(1, "some objects were refused, and the others are written"));
+        return Err(coded(1, "some objects were refused or altered, and the others are written"));
     }
     Ok(())
 }

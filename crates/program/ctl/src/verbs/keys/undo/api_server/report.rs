@@ -23,6 +23,8 @@ use crate::{
 pub(super) enum Fate {
     BringBack,
     ChangeBack,
+    /// It is written, but kube-apiserver stores other content than it had.
+    Altered,
     /// No dry run is possible before other objects are back.
     Unchecked,
     /// It waits for an object that is refused.
@@ -42,6 +44,7 @@ impl Fate {
         match self {
             Self::BringBack => ["bring back", "BringBack", "Bring back", "Brought back"],
             Self::ChangeBack => ["change back", "ChangeBack", "Change back", "Changed back"],
+            Self::Altered => ["ALTERED", "Altered", "Altered", "Altered"],
             Self::Unchecked => ["try later", "Unchecked", "Not checked yet", "Not checked"],
             Self::Held => ["held back", "Held", "Held back", "Held back"],
             Self::Refused => ["REFUSED", "Refused", "Refused", "Refused"],
@@ -119,7 +122,7 @@ impl Report {
         let returns_rights = self.title.is_some() && fate <= Fate::Refused && gives_rights(key);
         self.rights += u64::from(returns_rights);
         let listed_max = match fate {
-            Fate::Refused => UNDO_LISTED_KEYS_MAX.into(),
+            Fate::Refused | Fate::Altered => UNDO_LISTED_KEYS_MAX.into(),
             _ if returns_rights => UNDO_LISTED_KEYS_MAX.into(),
             _ if is_plain && note.is_empty() => 0,
             Fate::BringBack
@@ -167,7 +170,7 @@ impl Report {
     }
 
     pub(super) fn is_incomplete(&self) -> bool {
-        self.counts.contains_key(&Fate::Refused) || self.counts.contains_key(&Fate::Held)
+        [Fate::Refused, Fate::Held, Fate::Altered].iter().any(|it| self.counts.contains_key(it))
     }
 
     /// Adds the commands that write the saved manifests.

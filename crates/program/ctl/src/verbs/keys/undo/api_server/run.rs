@@ -92,7 +92,8 @@ impl<'a> Run<'a> {
             }
             Some(_) | None => self.writer.write(&entry.step).await?,
         };
-        if state == State::Done {
+        // A repeated run must not succeed without it, and remove its old value with the plan.
+        if state == State::Done && fate != Fate::Altered {
             self.plan.mark_done(&entry)?;
         }
         if let Some(manifests) = manifests {

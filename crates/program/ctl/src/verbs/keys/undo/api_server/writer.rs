@@ -11,6 +11,7 @@ use quorate_undo::{
 use serde_json::Value;
 
 use super::{
+    alteration::Trial,
     cluster::{Cluster, Stop},
     erasure,
     kubectl::Reply,
@@ -44,11 +45,17 @@ pub(super) struct Written {
 impl Written {
     fn new(fate: Fate, note: impl Into<String>) -> Self {
         let state = match fate {
-            Fate::BringBack | Fate::ChangeBack | Fate::Unchecked => State::Written,
+            Fate::BringBack | Fate::ChangeBack | Fate::Altered | Fate::Unchecked => State::Written,
             Fate::Held | Fate::Refused => State::Refused,
             Fate::Skip | Fate::Keep | Fate::Unchanged => State::Done,
         };
         Self { fate, state, note: note.into(), objects: Vec::new() }
+    }
+
+    /// Adds the note of a [`Trial`].
+    fn with(self, alterations: String) -> Self {
+        let fate = if alterations.is_empty() { self.fate } else { Fate::Altered };
+        Self { fate, note: joined([alterations, self.note]), ..self }
     }
 
     /// The object has its content already, and needs only its link.
@@ -252,6 +259,8 @@ impl Writer {
         }
         let may_shrink = step.has_newer_claims || erasure::sets_replicas(&sent);
         let is_checked = may_shrink && !self.may_erase_volumes && !has_stand_in;
+        let dry_path = resource.collection(&sent.namespace()) + &self.query(true);
+        let mut trial = Trial::of(proxy, Method::POST, &dry_path, &sent).await;
         let mut reply = self.create(resource, &sent, self.is_dry || is_checked).await?;
         if is_checked && reply.status.is_success() {
             let warning = erasure::check(proxy, &sent, &reply.body, None).await?;
@@ -273,6 +282,7 @@ impl Writer {
                     }
                     return Ok(met);
                 }
+                trial = self.try_replacement(resource, &sent, &present).await?;
                 reply = self.replace(resource, sent.clone(), &present, self.is_dry).await?;
             }
         }
@@ -293,7 +303,7 @@ impl Writer {
             self.note_created(resource, &object, &reply, &mut written).await?;
             let dropped = self.dropped_fields(resource, &sent, Method::POST, &reply).await;
             written.note = joined([written.note, dropped]);
-            return Ok(written);
+            return Ok(written.with(trial.alterations(&sent, &reply)));
         }
         if !is_in_doubt {
             written = Written::new(Fate::Refused, reason(&reply));
@@ -376,6 +386,7 @@ impl Writer {
         let present = reply.object()?;
         // Stored values also differ in their metadata, and in a status that kube-apiserver keeps.
         let tried = self.replace(resource, object.clone(), reply, true).await?;
+        let trial = self.try_replacement(resource, &object, reply).await?;
         if tried.status.is_success() && tried.object()?.to_json() == present.to_json() {
             let is_link_due = present.is_unfinished_copy_of(&object)
                 || present.owners().iter().any(|it| self.returning.contains(&it.uid));
@@ -385,7 +396,8 @@ impl Writer {
             // An earlier attempt may have replaced it.
             let state = if self.is_dry { State::Done } else { State::Written };
             let dropped = self.dropped_fields(resource, &object, Method::PUT, &tried).await;
-            return Ok(Written { state, ..Written::new(Fate::Unchanged, dropped) });
+            let written = Written { state, ..Written::new(Fate::Unchanged, dropped) };
+            return Ok(written.with(trial.alterations(&object, &tried)));
         }
         if shown != Some(reply.version()) {
             let how = if shown.is_some() { "changed" } else { "created" };
@@ -410,19 +422,30 @@ impl Writer {
         let replaced = replaced.succeeded()?;
         let note = self.dropped_fields(resource, &object, Method::PUT, &replaced).await;
         let objects = vec![replaced.as_replacement(reply.version())?];
-        Ok(Written { objects, ..Written::new(Fate::ChangeBack, joined([warning, note])) })
+        let written =
+            Written { objects, ..Written::new(Fate::ChangeBack, joined([warning, note])) };
+        Ok(written.with(trial.alterations(&object, &replaced)))
     }
 
-    /// The object keeps the owners that it has now.
+    async fn try_replacement(
+        &self,
+        resource: &Resource,
+        object: &Manifest,
+        present: &Reply,
+    ) -> Result<Trial, Stop> {
+        let object = in_place_of(present, object.clone())?;
+        let path = object_path(resource, &object) + &self.query(true);
+        Ok(Trial::of(&self.cluster.proxy, Method::PUT, &path, &object).await)
+    }
+
     async fn replace(
         &self,
         resource: &Resource,
-        mut object: Manifest,
+        object: Manifest,
         present: &Reply,
         is_dry: bool,
     ) -> Result<Reply, Stop> {
-        object.expect_version(present.version())?;
-        object.set_owners(present.object()?.owners())?;
+        let object = in_place_of(present, object)?;
         let path = object_path(resource, &object) + &self.query(is_dry);
         Ok(self.cluster.proxy.call(Method::PUT, &path, object.encode()).await?)
     }
@@ -455,6 +478,13 @@ impl Writer {
         let note = is_lost.then(|| format!("kube-apiserver DROPS {}", absent.join(", ")));
         joined(warnings.chain(note))
     }
+}
+
+/// The object keeps the owners that it has now.
+fn in_place_of(present: &Reply, mut object: Manifest) -> Result<Manifest, String> {
+    object.expect_version(present.version())?;
+    object.set_owners(present.object()?.owners())?;
+    Ok(object)
 }
 
 /// Several notes as one.
