@@ -27,7 +27,8 @@ impl View {
         let object = Object::of(value)?;
         let Decoded { problem, mut content, .. } = Decoded::new(value);
         let is_rare = has_rare_encoding(value);
-        let problem = problem.or_else(|| is_rare.then(|| "it is compressed, CBOR or YAML".to_owned()));
+        let problem =
+            problem.or_else(|| is_rare.then(|| "it is compressed, CBOR or YAML".to_owned()));
         if problem.is_some() {
             let head = value.get(..ENVELOPE_HEAD_BYTES).filter(|_| !is_rare).unwrap_or(value);
             let is_secret = contains(head, b"Secret") || contains(value, b"\"Secret\"");

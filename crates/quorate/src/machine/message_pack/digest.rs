@@ -22,8 +22,8 @@ pub(super) struct Digest {
 }
 
 impl Digest {
-    /// Adds the next token. No mark counts, since whichever entry of a map comes first may be marked
-    /// as a tag.
+    /// Adds the next token. No mark counts, since whichever entry of a map comes first may be
+    /// marked as a tag.
     pub(super) fn take(&mut self, token: Token<'_>, bytes: &[u8]) {
         let open = |left, is_map| Open { left, is_map, key: 0, sum: u64::from(is_map) };
         let mut hash = match token {

@@ -199,8 +199,12 @@ fn release_may_begin_to_skip_a_default() {
 #[test]
 fn skipped_field_hides_no_change_of_another_value() {
     types! {
-        struct Rounding { #[serde(default, skip_serializing_if = "Option::is_none")] held: Option<f32> }
-        struct Set { #[serde(default, skip_serializing_if = "BTreeSet::is_empty")] held: BTreeSet<u8> }
+        struct Rounding {
+            #[serde(default, skip_serializing_if = "Option::is_none")] held: Option<f32>,
+        }
+        struct Set {
+            #[serde(default, skip_serializing_if = "BTreeSet::is_empty")] held: BTreeSet<u8>,
+        }
     }
     for (number, is_read) in [(0.5, true), (0.1, false)] {
         let list = [None, Some(number)].map(|held: Option<f64>| Holder { held });

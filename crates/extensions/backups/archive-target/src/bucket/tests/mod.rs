@@ -171,10 +171,13 @@ fn transfer_that_moves_outlasts_the_deadline_and_needs_no_other() {
 
 #[test]
 fn write_once_bucket_keeps_the_object_that_it_has() {
-    let denied = || refusal(403, "AccessDenied");
-    let (target, _) = scripted(vec![denied(), ok("first"), denied(), refusal(404, "NoSuchKey")]);
-    target.put("a", "second".into()).unwrap();
-    assert!(matches!(target.put("b", "first".into()), Err(Error::Denied { .. })));
+    for code in ["AccessDenied", "UnauthorizedBlobOverwrite"] {
+        let denied = || refusal(403, code);
+        let (target, _) =
+            scripted(vec![denied(), ok("first"), denied(), refusal(404, "NoSuchKey")]);
+        target.put("a", "second".into()).unwrap();
+        assert!(matches!(target.put("b", "first".into()), Err(Error::Denied { .. })));
+    }
 }
 
 #[test]

@@ -148,8 +148,8 @@ impl Proxy {
         self.call(Method::GET, path, (JSON, Vec::new())).await
     }
 
-    /// One page of the collection at `path`, and the token of the next one, which is empty after the
-    /// last. The first has an empty `token` too.
+    /// One page of the collection at `path`, and the token of the next one. The token of the first
+    /// page is empty, and so is that after the last.
     pub(super) async fn page(&self, path: &str, token: &str) -> Result<(Reply, String)> {
         let path = format!("{path}?limit={PAGE_ITEMS}&continue={}", segment(token));
         let page = self.get(&path).await?;
