@@ -208,3 +208,15 @@ fn undo_fails_and_keeps_its_plan_while_a_webhook_changes_an_object() {
     assert_has(&plane.member.ctl(command_of(&plane.preview(then, ""))), &["Changed back: 1"]);
     assert_eq!(plane.object("secrets/shop/db")["spec"], "generated");
 }
+
+#[test]
+fn webhook_that_changes_an_object_as_it_gets_its_managers_fails_the_undo() {
+    let plane = ControlPlane::start();
+    let metadata = json!({ "managedFields": [{ "manager": "operator" }] });
+    plane.put("secrets/shop/db", json!({ "spec": "generated", "metadata": metadata }));
+    let then = plane.member.revision();
+    plane.delete("secrets/shop/db");
+    plane.api.lock().unwrap().mutates = vec!["PATCH"];
+    let outcome = plane.member.refusal(command_of(&plane.preview(then, "")));
+    assert_has(&outcome, &["Altered: 1", "CHANGES .spec:"]);
+}

@@ -1,32 +1,27 @@
 //! Names the fields that kube-apiserver's answer has changed, as a mutating webhook does.
 //!
-//! A field that only the answer has may be a default, so it counts only in the maps that hold
-//! nothing but the user's own entries.
+//! A stored object has its defaults already, so a new field counts too.
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Manifest, protobuf};
+use super::{Manifest, object::Encoded, protobuf};
 
-/// The maps that count whole.
-const ENTRIES: [&str; 4] = [".data", ".binaryData", ".metadata.labels", ".metadata.annotations"];
-/// kube-apiserver counts a `DaemonSet`'s templates, and records who has made a request for a
-/// certificate. In protobuf, the latter fields have only numbers.
-const ASSIGNED: [(&str, &[&str]); 2] = [
+/// kube-apiserver counts a `DaemonSet`'s templates, taints a new node until it is ready, and records
+/// who has asked for a certificate. In protobuf, most fields have only numbers.
+const ASSIGNED: [(&str, &[&str]); 4] = [
     ("DaemonSet", &[".metadata.annotations.deprecated.daemonset.template.generation"]),
-    (
-        "CertificateSigningRequest",
-        &[
-            ".spec.username",
-            ".spec.uid",
-            ".spec.groups",
-            ".spec.extra",
-            ".2.2",
-            ".2.3",
-            ".2.4",
-            ".2.6",
-        ],
-    ),
+    ("Node", &[".spec.taints", ".2.5"]),
+    ("CertificateSigningRequest", &[".spec.username", ".spec.uid", ".spec.groups", ".spec.extra"]),
+    ("CertificateSigningRequest", &[".2.2", ".2.3", ".2.4", ".2.6"]),
 ];
+
+/// Whether kube-apiserver's `answer` is an object with this `resourceVersion`.
+pub fn has_version(answer: &[u8], version: &str) -> bool {
+    let own = Encoded::of(answer).map(|it| it?.text(&[2, 1, 6], "/metadata/resourceVersion"));
+    matches!(own, Some(Ok(own)) if own == version)
+}
 
 impl Manifest {
     /// Whether it is sent as protobuf, and so needs an answer in protobuf to be compared with.
@@ -66,49 +61,39 @@ impl Manifest {
 }
 
 fn compare(old: &Value, new: &Value, path: &str, altered: &mut Vec<String>) {
-    let is_same = match (old, new) {
+    match (old, new) {
         (Value::Object(_), Value::Object(_) | Value::Null) | (Value::Null, Value::Object(_)) => {
             let names =
                 [old, new].into_iter().filter_map(Value::as_object).flat_map(|it| it.keys());
-            for name in names.collect::<std::collections::BTreeSet<_>>() {
-                let inner = format!("{path}.{name}");
+            for name in names.collect::<BTreeSet<_>>() {
                 let [old, new] = [old, new].map(|it| it.get(name).unwrap_or(&Value::Null));
-                if !ENTRIES.contains(&path) {
-                    compare(old, new, &inner, altered);
-                } else if old != new && !(old.is_null() && is_reserved(name)) {
-                    altered.push(inner);
+                if !(old.is_null() && path.starts_with(".metadata.") && is_reserved(name)) {
+                    compare(old, new, &format!("{path}.{name}"), altered);
                 }
             }
-            true
         }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
             let inner = format!("{path}[]");
             old.iter().zip(new).for_each(|(old, new)| compare(old, new, &inner, altered));
-            true
         }
-        (Value::Null, _) => true,
-        (Value::String(text), _) if text.is_empty() => true,
-        (_, Value::Null) => is_empty(old),
-        (Value::Number(old), Value::Number(new)) if old.is_f64() || new.is_f64() => {
-            old.as_f64() == new.as_f64()
-        }
-        _ => old == new,
-    };
-    if !is_same {
-        altered.push(path.to_owned());
+        (Value::Null, it) | (it, Value::Null) if is_empty(it) => {}
+        (Value::Number(old), Value::Number(new))
+            if old.is_f64() != new.is_f64() && old.as_f64() == new.as_f64() => {}
+        _ if old == new => {}
+        _ => altered.push(path.to_owned()),
     }
 }
 
 /// Whether an encoding may leave the value out.
 fn is_empty(value: &Value) -> bool {
-    *value == false || *value == 0 || value.as_array().is_some_and(Vec::is_empty)
+    *value == false || *value == 0 || *value == "" || value.as_array().is_some_and(Vec::is_empty)
 }
 
 /// Whether a label or an annotation has a name that Kubernetes keeps for its own components.
 fn is_reserved(name: &str) -> bool {
     let Some((domain, _)) = name.split_once('/') else { return false };
-    let domain = format!(".{domain}");
-    domain.ends_with(".kubernetes.io") || domain.ends_with(".k8s.io")
+    let is_within = |parent| format!(".{domain}").ends_with(parent);
+    domain != "app.kubernetes.io" && (is_within(".kubernetes.io") || is_within(".k8s.io"))
 }
 
 #[cfg(test)]
@@ -128,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_and_lost_values_count_and_defaults_do_not() {
+    fn changed_lost_and_new_values_count_unless_they_are_empty() {
         for (old, new, paths) in [
             (json!({ "a": [{ "b": 1 }] }), json!({ "a": [{ "b": 2 }] }), &[".spec.a[].b"][..]),
             (
@@ -138,7 +123,8 @@ mod tests {
             ),
             (json!({ "a": { "b": "c" }, "d": 1 }), json!({}), &[".spec.a.b", ".spec.d"]),
             (json!({ "a": false, "b": 0, "c": [], "d": {} }), json!({}), &[]),
-            (json!({ "a": "", "b": 1.0 }), json!({ "a": "x", "b": 1, "c": { "d": 1 } }), &[]),
+            (json!({ "a": "" }), json!({ "a": "x", "c": { "d": 1 } }), &[".spec.a", ".spec.c.d"]),
+            (json!({ "a": 1.0 }), json!({ "a": 1, "b": "", "c": { "d": 0 } }), &[]),
         ] {
             assert_eq!(altered("Widget", json!({ "spec": old }), json!({ "spec": new })), paths);
         }
@@ -149,7 +135,7 @@ mod tests {
         let labels = |name: &str, it| json!({ "metadata": { "uid": it, "labels": { name: it } } });
         let added = |name| altered("Secret", json!({ "status": 1 }), labels(name, "x")).len();
         assert_eq!(
-            ["team", "not-k8s.io/a", "kubernetes.io/a", "x.k8s.io/a"].map(added),
+            ["app.kubernetes.io/name", "not-k8s.io/a", "kubernetes.io/a", "x.k8s.io/a"].map(added),
             [1, 1, 0, 0]
         );
         let [old, new] = ["x", "y"].map(|it| labels("app.kubernetes.io/name", it));
@@ -175,6 +161,9 @@ mod tests {
             };
             [b"k8s\0".to_vec(), parts.into_iter().fold(Vec::new(), add)].concat()
         };
+        let versioned = with_items(&secret("", "")[4..], &[2, 1, 6], &[b"7"]).unwrap();
+        let versioned = [b"k8s\0", &*versioned].concat();
+        assert!(has_version(&versioned, "7") && !has_version(&versioned, "8"));
         let old = Manifest::of(&secret("old", "Opaque")).unwrap();
         let altered = |answer: &[u8]| old.altered_fields(answer, false);
         assert_eq!(altered(&secret("new", "tls")).unwrap(), [".data.password", ".type"]);

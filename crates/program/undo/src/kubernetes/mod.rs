@@ -26,6 +26,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::{
+    altered::has_version,
     definition::Definition,
     erasure::{ClaimDeleter, StatefulSet, volume_of_claim},
     links::{NewUids, Owner, Relink, UNDO_MANAGER},

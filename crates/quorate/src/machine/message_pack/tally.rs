@@ -251,7 +251,7 @@ impl Tally {
                     it.change.items += sign;
                 });
                 self.update(self.holder(path), |it| {
-                    it.structs -= sign.max(0) * i64::from(is_first)
+                    it.structs -= sign.max(0) * i64::from(is_first);
                 });
             }
         }

@@ -96,7 +96,7 @@ pub(super) fn is_marked(bytes: &[u8]) -> bool {
 /// Stamps the value from `at` on, if it is an array or a map with entries, and has a wider header.
 pub(super) fn stamp(bytes: &mut Vec<u8>, at: usize) {
     match *bytes.split_at(at).1 {
-        [short @ (0x81..=0x8f | 0x90..=0x9f), ..] => {
+        [short @ 0x81..=0x9f, ..] => {
             let marker = if short < 0x90 { 0xde } else { 0xdc };
             bytes.splice(at..=at, [marker, 0, short & 0x0f]);
         }

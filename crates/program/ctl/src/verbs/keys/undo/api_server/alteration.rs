@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use hyper::Method;
-use quorate_undo::kubernetes::Manifest;
+use quorate_undo::kubernetes::{Manifest, has_version};
 
 use super::kubectl::{Proxy, Reply};
 
@@ -10,7 +10,8 @@ use super::kubectl::{Proxy, Reply};
 const NAMED_FIELDS_MAX: usize = 10;
 
 /// What an object is compared with. Only kube-apiserver can convert protobuf, and the answer to a
-/// write is needed as JSON. So an object in protobuf gets a dry run of its own.
+/// write is needed as JSON. So an object in protobuf gets a dry run of its own, in case a
+/// controller changes it before it can be read back.
 pub(super) struct Trial(Option<Bytes>);
 
 impl Trial {
@@ -22,20 +23,43 @@ impl Trial {
         Self(proxy.call_for_protobuf(method, dry_path, sent.encode()).await)
     }
 
-    /// A note on the fields that differ, if the write has got `reply`; empty for none.
-    pub(super) fn alterations(self, sent: &Manifest, reply: &Reply) -> String {
-        let answer = if sent.is_protobuf() { self.0 } else { Some(reply.body.to_string().into()) };
-        let answer = answer.ok_or_else(|| "its dry run has failed".to_owned());
-        let has_status = reply.body.get("status").is_some();
-        match answer.and_then(|it| sent.altered_fields(&it, has_status)) {
-            Ok(fields) if fields.is_empty() => String::new(),
-            Ok(fields) => format!(
-                "kube-apiserver CHANGES {}{}: if a webhook does that, turn it off, and undo this \
-                 key again without --only-deleted",
-                fields.get(..NAMED_FIELDS_MAX).unwrap_or(&fields).join(", "),
-                if fields.len() > NAMED_FIELDS_MAX { " and more" } else { "" }
-            ),
-            Err(why) => format!("it cannot be compared with the old object, since {why}: check it"),
+    /// A note on the fields that differ, if the write has got `reply`; empty for none. `stored_at` is
+    /// the object's path, unless the write was a dry run, which a webhook may treat differently.
+    pub(super) async fn alterations(
+        self,
+        proxy: &Proxy,
+        stored_at: Option<&str>,
+        sent: &Manifest,
+        reply: &Reply,
+    ) -> String {
+        if !sent.is_protobuf() {
+            return between(sent, reply);
         }
+        let mut answer = self.0;
+        if let Some(path) = stored_at {
+            let stored = proxy.call_for_protobuf(Method::GET, path, ("application/json", vec![]));
+            // A later version has the changes of controllers too.
+            answer = stored.await.filter(|it| has_version(it, reply.version())).or(answer);
+        }
+        let answer = answer.ok_or_else(|| "its dry run has failed".to_owned());
+        note(answer.and_then(|it| sent.altered_fields(&it, reply.body.get("status").is_some())))
+    }
+}
+
+/// The same note for an object in JSON.
+pub(super) fn between(before: &Manifest, reply: &Reply) -> String {
+    note(before.altered_fields(reply.body.to_string().as_bytes(), true))
+}
+
+fn note(fields: Result<Vec<String>, String>) -> String {
+    match fields {
+        Ok(fields) if fields.is_empty() => String::new(),
+        Ok(fields) => format!(
+            "kube-apiserver CHANGES {}{}: turn off the webhook, the policy or the default that does \
+             it, and undo this key again without --only-deleted",
+            fields.get(..NAMED_FIELDS_MAX).unwrap_or(&fields).join(", "),
+            if fields.len() > NAMED_FIELDS_MAX { " and more" } else { "" }
+        ),
+        Err(why) => format!("it cannot be compared with the old object, since {why}: check it"),
     }
 }

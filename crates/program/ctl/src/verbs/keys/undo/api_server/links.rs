@@ -7,6 +7,7 @@ use quorate_undo::kubernetes::{Manifest, NewUids, Owner, Relink, UNDO_MANAGER};
 use serde_json::{Value, json};
 
 use super::{
+    alteration,
     cluster::{Cluster, Stop},
     kubectl::{Reply, text},
 };
@@ -14,14 +15,22 @@ use super::{
 /// A controller may write a new object several times in a row.
 const LINK_CONFLICTS_MAX: usize = 20;
 
-/// Links the object at `path`. Returns a note on the owners and managers that it does not get.
+pub(super) struct Linked {
+    /// Names the owners and managers that the object does not get.
+    pub(super) note: String,
+    /// Names the fields that admission has changed in the patches.
+    pub(super) alterations: String,
+}
+
+/// Links the object at `path`.
 pub(super) async fn link(
     cluster: &mut Cluster,
     path: &str,
     former: &Manifest,
     was_absent: bool,
     is_written: bool,
-) -> Result<String, Stop> {
+) -> Result<Linked, Stop> {
+    let mut alterations = String::new();
     for _ in 0..LINK_CONFLICTS_MAX {
         let mut reply = cluster.proxy.get(path).await?.succeeded()?;
         let present = reply.object()?;
@@ -36,6 +45,13 @@ pub(super) async fn link(
         if owners != present.owners() {
             reply = patch(cluster, path, &reply, "ownerReferences", json!(owners)).await?;
         }
+        // Each patch names the version that was read, so no other client has come between.
+        let mut compare = |reply: &Reply| {
+            if alterations.is_empty() && reply.status.is_success() {
+                alterations = alteration::between(&present, reply);
+            }
+        };
+        compare(&reply);
         let mut notes = Vec::new();
         if reply.status.is_success() {
             let present = &reply.object()?;
@@ -44,13 +60,14 @@ pub(super) async fn link(
             if has_lost_managers || present.has_manager(UNDO_MANAGER) {
                 let managers = Relink { former, present, was_absent }.managers(&uids);
                 (reply, notes) = set_managers(cluster, path, &reply, former, &managers).await?;
+                compare(&reply);
             }
         }
         if reply.status != StatusCode::CONFLICT {
             reply.succeeded()?;
             let note = |it: &&Owner| format!("it has lost its owner, the {} {}", it.kind, it.name);
             notes.extend(lost.iter().map(note));
-            return Ok(notes.join("; "));
+            return Ok(Linked { note: notes.join("; "), alterations });
         }
     }
     Err("other clients keep changing it".to_owned().into())

@@ -15,7 +15,7 @@ use super::{
     cluster::{Cluster, Stop},
     erasure,
     kubectl::Reply,
-    links,
+    links::{self, Linked},
     report::Fate,
     resources::{Resource, await_established},
     rollout,
@@ -141,7 +141,9 @@ impl Writer {
             links::link(&mut self.cluster, &path, &object, step.creates(), is_written).await
         };
         match linked.await {
-            Ok(note) => Ok(Written { state: State::Done, ..Written::new(fate, note) }),
+            Ok(Linked { note, alterations }) => {
+                Ok(Written { state: State::Done, ..Written::new(fate, note) }.with(alterations))
+            }
             Err(Stop::Refused(why)) => {
                 let why = format!("it may lack its owners and field managers: {why}");
                 Ok(Written { state: State::Unlinked, ..Written::new(Fate::Refused, why) })
@@ -303,7 +305,7 @@ impl Writer {
             self.note_created(resource, &object, &reply, &mut written).await?;
             let dropped = self.dropped_fields(resource, &sent, Method::POST, &reply).await;
             written.note = joined([written.note, dropped]);
-            return Ok(written.with(trial.alterations(&sent, &reply)));
+            return Ok(written.with(self.alterations(trial, resource, &sent, &reply).await));
         }
         if !is_in_doubt {
             written = Written::new(Fate::Refused, reason(&reply));
@@ -397,7 +399,8 @@ impl Writer {
             let state = if self.is_dry { State::Done } else { State::Written };
             let dropped = self.dropped_fields(resource, &object, Method::PUT, &tried).await;
             let written = Written { state, ..Written::new(Fate::Unchanged, dropped) };
-            return Ok(written.with(trial.alterations(&object, &tried)));
+            let proxy = &self.cluster.proxy;
+            return Ok(written.with(trial.alterations(proxy, None, &object, &tried).await));
         }
         if shown != Some(reply.version()) {
             let how = if shown.is_some() { "changed" } else { "created" };
@@ -424,7 +427,18 @@ impl Writer {
         let objects = vec![replaced.as_replacement(reply.version())?];
         let written =
             Written { objects, ..Written::new(Fate::ChangeBack, joined([warning, note])) };
-        Ok(written.with(trial.alterations(&object, &replaced)))
+        Ok(written.with(self.alterations(trial, resource, &object, &replaced).await))
+    }
+
+    async fn alterations(
+        &self,
+        trial: Trial,
+        resource: &Resource,
+        sent: &Manifest,
+        reply: &Reply,
+    ) -> String {
+        let stored_at = (!self.is_dry).then(|| object_path(resource, sent));
+        trial.alterations(&self.cluster.proxy, stored_at.as_deref(), sent, reply).await
     }
 
     async fn try_replacement(
