@@ -299,6 +299,14 @@ fn plan(
             let is_open = |node| {
                 id == SYSTEM_GROUP || process.may_have_open(process.node_with(&group, node), id)
             };
+            // A quiet leader calls a silent peer only once at its connection, when its replica may
+            // be fenced. One without a vote never calls back, so a read sends another heartbeat.
+            let is_awaited = |peer: &PeerView| {
+                !peer.recent_active && from.learners.contains(&peer.node) && is_open(peer.node)
+            };
+            if !group.is_first() && seen.peers.iter().any(is_awaited) {
+                group.replica.read_surely(Waiter::Call(Box::new(|_| ())));
+            }
             let now = process.host.clock.now();
             let (stored, is_proven) = group.pause.lock().proof(&seen, &targets, now);
             let is_ready = |peer: &&PeerView| {
